@@ -130,24 +130,24 @@ def run_context_for(
         if needs_evidence and presumed_down:
             liveness.begin([entry for entry in fleet.entries if entry.name in presumed_down])
         polled = skip_direct_logins(expected_up, presumed_down) if needs_evidence else responsive
-        facts = observe(polled, reads, liveness, statements, hosts.qnetd_address)
+        cluster = observe(polled, reads, liveness, statements, hosts.qnetd_address)
         if (
             needs_evidence
             and polled is not expected_up
-            and not expected.are_confirmed_down(facts, names=presumed_down).met
+            and not expected.are_confirmed_down(cluster, names=presumed_down).met
         ):
-            facts = observe(expected_up, reads, liveness, statements, hosts.qnetd_address)
-        if alive := {proof.node for proof in facts.proofs if proof.alive} - seen_alive:
+            cluster = observe(expected_up, reads, liveness, statements, hosts.qnetd_address)
+        if alive := {proof.node for proof in cluster.proofs if proof.alive} - seen_alive:
             seen_alive.update(alive)
-            revoke_statements(fleet, facts, alive, on_nodes=may_write)
+            revoke_statements(fleet, cluster, alive, on_nodes=may_write)
         if hosts.reinstalled:
-            facts = hosts.reinstalled.with_future_identity(facts)
+            cluster = hosts.reinstalled.with_future_identity(cluster)
         if procedure and procedure.traits.members_only:
-            facts = without_unjoined_nodes(facts)
-            members = restrict_to_polled_nodes(fleet, facts)
-        expected_up = skip_removed_nodes(members, hosts.departing, facts)
-        responsive = skip_unresponsive_nodes(expected_up, presumed_down, facts)
-        return other_clusters.add_to(facts, reads)
+            cluster = without_unjoined_nodes(cluster)
+            members = restrict_to_polled_nodes(fleet, cluster)
+        expected_up = skip_removed_nodes(members, hosts.departing, cluster)
+        responsive = skip_unresponsive_nodes(expected_up, presumed_down, cluster)
+        return other_clusters.add_to(cluster, reads)
 
     def on_event(event: RunEvent) -> None:
         if event.event == "begun":
@@ -210,15 +210,15 @@ def _plan_and_run(
         polls = Poller(new_context(procedure=procedure, monitor=monitor))
         if with_facts:
             poll = with_facts.poll
-            facts = polls.store(poll.facts, poll.sections, poll.started, poll.ended)
+            cluster = polls.store(poll.facts, poll.sections, poll.started, poll.ended)
         else:
-            facts = polls.poll(planning.plan_reads(procedure))
+            cluster = polls.poll(planning.plan_reads(procedure))
         if options.unattended:
-            require_matching_identity(facts)
+            require_matching_identity(cluster)
         accepts = parse_accepts(options.accept)
         if options.shared_accepts:
-            accepts = planning.accepts_for(procedure, facts, accepts)
-        planned = planning.plan_with_retry(procedure, facts, accepts, polls)
+            accepts = planning.accepts_for(procedure, cluster, accepts)
+        planned = planning.plan_with_retry(procedure, cluster, accepts, polls)
         is_attended = not (options.plan or options.unattended or options.quiet)
         may_ask = is_attended and _prompts(planned.report, options, fleet.environment)
         off, as_typed = establish_off(fleet, planned, accepts, may_ask=may_ask), planned.procedure

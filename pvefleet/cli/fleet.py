@@ -134,7 +134,7 @@ class Fleet:
             from pvefleet.facts.replay import recording
 
             return _reconcile(recording.load(self.replay, frozenset(sections)))
-        raw, facts = self.poll(*sections)
+        raw, cluster = self.poll(*sections)
         if isinstance(self.record, Path):
             from pvefleet.facts.replay import recording
 
@@ -148,7 +148,7 @@ class Fleet:
             )
         elif self.record is not None:
             self.record.poll = raw
-        return facts
+        return cluster
 
     def poll(self, *sections: Section) -> tuple[RawFacts, Cluster]:
         """Poll the nodes. Return their raw output and the facts parsed from it."""

@@ -87,19 +87,21 @@ class OffNodes:
 
 def establish_off(fleet: Fleet, planned: Planned, accepts: Sequence[Accept], *, may_ask: bool) -> OffNodes:
     """Use the statements of earlier runs, and then ask about each further node without which the plan would differ."""
-    facts, entries, hosts = (
+    cluster, entries, hosts = (
         planned.facts,
         {entry.name: entry for entry in fleet.entries},
         planned.procedure.special_hosts,
     )
-    result = OffNodes(bmc_unreachable=[proof.node for proof in facts.proofs if needs_statement_for_bmc(proof)])
+    result = OffNodes(bmc_unreachable=[proof.node for proof in cluster.proofs if needs_statement_for_bmc(proof)])
     if planned.procedure.with_statements(()) is None:
         return result
-    proofs = {proof.node: proof for proof in facts.proofs if proof.node not in hosts.statements or proof.alive}
+    proofs = {proof.node: proof for proof in cluster.proofs if proof.node not in hosts.statements or proof.alive}
     silent = [node for node, proof in proofs.items() if any(map(needs_only_statement, proof.findings))]
     # A removal is no reason to cut the power of a running node.
     is_removal = bool(hosts.departing or hosts.switched_off)
-    running = [node for node, proof in proofs.items() if not is_removal and _can_be_powered_off(facts, proof, entries)]
+    running = [
+        node for node, proof in proofs.items() if not is_removal and _can_be_powered_off(cluster, proof, entries)
+    ]
     if not (silent or running):
         return result
     if_off = _plan_if_off(planned, {*silent, *running}, accepts)
@@ -108,7 +110,7 @@ def establish_off(fleet: Fleet, planned: Planned, accepts: Sequence[Accept], *, 
         for node in (*silent, *running)
         if _outcome(_plan_if_off(planned, {*silent, *running} - {node}, accepts)) != _outcome(if_off)
     ]
-    journaled = read_standing_statements(fleet, facts, [node for node in needed if node in silent])
+    journaled = read_standing_statements(fleet, cluster, [node for node in needed if node in silent])
     standing = {
         node: statement
         for node, statement in journaled.items()
@@ -121,7 +123,7 @@ def establish_off(fleet: Fleet, planned: Planned, accepts: Sequence[Accept], *, 
         if node in running and not may_ask:
             result.still_on.append(node)
         elif node in running:
-            result.powered_off += [node] if _offer_power_off(fleet, entries[node], facts) else []
+            result.powered_off += [node] if _offer_power_off(fleet, entries[node], cluster) else []
         elif may_ask:
             result.stated[node] = _ask_for_statement(proofs[node])
         else:
@@ -131,13 +133,13 @@ def establish_off(fleet: Fleet, planned: Planned, accepts: Sequence[Accept], *, 
     return result
 
 
-def _can_be_powered_off(facts: Cluster, proof: Proof, entries: dict[str, NodeEntry]) -> bool:
+def _can_be_powered_off(cluster: Cluster, proof: Proof, entries: dict[str, NodeEntry]) -> bool:
     """Check that a node that is not down has a BMC, and is of no use: it is no member, and runs no commands."""
-    return proof.alive and entries[proof.node].bmc is not None and not _is_in_service(facts, proof.node)
+    return proof.alive and entries[proof.node].bmc is not None and not _is_in_service(cluster, proof.node)
 
 
-def _is_in_service(facts: Cluster, node: str) -> bool:
-    return bool(facts.membership.seen_by(node)) or facts.responding_node(node) is not None
+def _is_in_service(cluster: Cluster, node: str) -> bool:
+    return bool(cluster.membership.seen_by(node)) or cluster.responding_node(node) is not None
 
 
 def _plan_if_off(planned: Planned, nodes: Collection[str], accepts: Sequence[Accept]) -> Planned:
@@ -172,7 +174,7 @@ def _ask_for_statement(proof: Proof) -> str:
     return with_prefix(without_prefix(how)) if needs_statement_for_bmc(proof) else how
 
 
-def _offer_power_off(fleet: Fleet, entry: NodeEntry, facts: Cluster) -> bool:
+def _offer_power_off(fleet: Fleet, entry: NodeEntry, cluster: Cluster) -> bool:
     """Power off a node whose BMC reports power on, if the operator agrees. Return whether it was powered off."""
     from pvefleet.cli.views.prompt import ask_yes
 
@@ -184,14 +186,14 @@ def _offer_power_off(fleet: Fleet, entry: NodeEntry, facts: Cluster) -> bool:
     if not ask_yes(f"Power off {name} through its BMC now?"):
         return False
     # The operator may have taken an hour to answer.
-    facts = skip_direct_logins(fleet, [name]).facts()
-    if _is_in_service(facts, name) or facts.membership.main is None:
+    cluster = skip_direct_logins(fleet, [name]).facts()
+    if _is_in_service(cluster, name) or cluster.membership.main is None:
         raise Refused(
             f"refused, no changes were made: {name} may have rejoined the cluster while the prompt was open",
             hint=pvefleet_step("check the cluster", TaskCall("cluster.status")),
         )
     with fleet.waits.waiting_for([f"the BMC of {name}"]):
-        outcome = cut_power(fleet, entry, bmc, facts).outcome
+        outcome = cut_power(fleet, entry, bmc, cluster).outcome
     if outcome is not PowerOutcome.OFF:
         raise Refused(
             f"the BMC has not confirmed that {name} is powered off; no guest was changed",

@@ -46,13 +46,13 @@ def read_standbys(fleet: Fleet) -> tuple[Cluster, ...]:
     return read_other_clusters(fleet, without_prompts(fleet, fleet.standby_names))
 
 
-def with_standbys(fleet: Fleet, facts: Cluster, standbys: tuple[Cluster, ...] | None = None) -> Cluster:
-    """Return *facts* with the declared standbys. *standbys* is the result of :func:`read_standbys`, if it is known."""
+def with_standbys(fleet: Fleet, cluster: Cluster, standbys: tuple[Cluster, ...] | None = None) -> Cluster:
+    """Return *cluster* with the declared standbys. *standbys* is the result of :func:`read_standbys`, if known."""
     if not fleet.standby_names:
-        return facts
+        return cluster
     found = read_standbys(fleet) if standbys is None else standbys
-    others = {other.cluster: other for other in (*found, *facts.other_clusters)}
-    return replace(facts, other_clusters=tuple(others.values()), standbys=fleet.standby_names)
+    others = {other.cluster: other for other in (*found, *cluster.other_clusters)}
+    return replace(cluster, other_clusters=tuple(others.values()), standbys=fleet.standby_names)
 
 
 class OtherClusters:
@@ -64,20 +64,20 @@ class OtherClusters:
         self._silent: dict[str, list[str]] = {}
         self._standbys: dict[str, Fleet] = {}
 
-    def add_to(self, facts: Cluster, reads: Reads) -> Cluster:
-        """Return *facts* with the other clusters that *reads* requests."""
+    def add_to(self, cluster: Cluster, reads: Reads) -> Cluster:
+        """Return *cluster* with the other clusters that *reads* requests."""
         names = {item.name for item in reads if isinstance(item, OtherCluster) and not item.standbys}
         if "" in names:
-            records = (seen.or_none for node in facts.responding_nodes if (seen := node.get(HELD_GUESTS)))
+            records = (seen.or_none for node in cluster.responding_nodes if (seen := node.get(HELD_GUESTS)))
             names |= {guest.site for held in records if held for guest in held.values()}
         others = filter(None, map(self._fleet.other_cluster, sorted(names - {""})))
-        found = tuple(self._read(other, facts) for other in others)
-        facts = replace(facts, other_clusters=found) if found else facts
+        found = tuple(self._read(other, cluster) for other in others)
+        cluster = replace(cluster, other_clusters=found) if found else cluster
         if STANDBYS not in reads:
-            return facts
+            return cluster
         standbys = filter(None, (self._fleet.other_cluster(name) for name in self._fleet.standby_names))
         found = tuple(self._read_standby(standby) for standby in standbys if standby.cluster not in names)
-        return with_standbys(self._fleet, facts, found)
+        return with_standbys(self._fleet, cluster, found)
 
     def stop(self) -> None:
         """Stop probing."""
@@ -87,19 +87,21 @@ class OtherClusters:
     def _read_standby(self, standby: Fleet) -> Cluster:
         # Only the first poll of a run waits for a standby that is unreachable.
         standby = self._standbys.get(standby.cluster, standby)
-        facts = standby.facts(*SECTIONS)
-        self._standbys[standby.cluster] = skip_unresponsive_nodes(standby, [node.name for node in facts.nodes], facts)
-        return facts
+        cluster = standby.facts(*SECTIONS)
+        self._standbys[standby.cluster] = skip_unresponsive_nodes(
+            standby, [node.name for node in cluster.nodes], cluster
+        )
+        return cluster
 
     def _read(self, other: Fleet, own: Cluster) -> Cluster:
         # The probes would find a node that has returned, so only the first poll waits for its login to time out.
-        facts = skip_direct_logins(other, self._silent.get(other.cluster, ())).facts(*SECTIONS)
-        proofs = self._proofs(other, facts, own)
+        cluster = skip_direct_logins(other, self._silent.get(other.cluster, ())).facts(*SECTIONS)
+        proofs = self._proofs(other, cluster, own)
         self._silent[other.cluster] = [proof.node for proof in proofs if not proof.alive]
-        return replace(facts, proofs=proofs)
+        return replace(cluster, proofs=proofs)
 
-    def _proofs(self, other: Fleet, facts: Cluster, own: Cluster) -> tuple[Proof, ...]:
-        unread = {node.name for node in facts.nodes if not node.responded}
+    def _proofs(self, other: Fleet, cluster: Cluster, own: Cluster) -> tuple[Proof, ...]:
+        unread = {node.name for node in cluster.nodes if not node.responded}
         # The addresses of corosync links are private to their site, and may belong to other hosts here.
         entries = [replace(entry, links=()) for entry in other.entries if entry.name in unread]
         if not entries:
@@ -111,7 +113,7 @@ class OtherClusters:
             evaluate_other_site(
                 build_site_evidence(
                     entry,
-                    facts,
+                    cluster,
                     observations[entry.name],
                     self._statements.get(entry.name),
                     other_node_names(other, entry),

@@ -70,15 +70,15 @@ def observe(
     any node has shown a sign of life.
     """
     poll = partial(_observe_once, fleet, reads, monitor, statements, qnetd_address)
-    facts = poll()
+    cluster = poll()
     for delay in _PROBE_RETRY_DELAYS:
-        unconfirmed = [proof.node for proof in facts.proofs if proof.level is Level.E0]
-        if not unconfirmed or any(proof.alive for proof in facts.proofs) or not monitor.has_failed_round:
+        unconfirmed = [proof.node for proof in cluster.proofs if proof.level is Level.E0]
+        if not unconfirmed or any(proof.alive for proof in cluster.proofs) or not monitor.has_failed_round:
             break
         with fleet.waits.probing(unconfirmed):
             fleet.environment.pause(delay)
-        facts = poll()
-    return facts
+        cluster = poll()
+    return cluster
 
 
 def _observe_once(
@@ -91,19 +91,19 @@ def _observe_once(
     from pvefleet.model.quorum import expected_votes as expected
 
     began = fleet.environment.monotonic()
-    facts = read_without_evidence(fleet, reads, qnetd_address)
+    cluster = read_without_evidence(fleet, reads, qnetd_address)
     if EVIDENCE not in reads:
-        return facts
+        return cluster
     elapsed = fleet.environment.monotonic() - began
-    offline = [entry for entry in fleet.entries if entry.name in expected.offline_nodes(facts)]
-    remaining = monitor.seconds_until_ready(offline, facts) if offline else 0.0
+    offline = [entry for entry in fleet.entries if entry.name in expected.offline_nodes(cluster)]
+    remaining = monitor.seconds_until_ready(offline, cluster) if offline else 0.0
     if remaining <= _MAX_FACTS_AGE:
-        return replace(facts, proofs=_proofs(fleet, facts, monitor, statements))
+        return replace(cluster, proofs=_proofs(fleet, cluster, monitor, statements))
     # Watching for signs of life takes seconds. Decisions must use facts from the end of that period, not its start.
     with fleet.waits.probing([entry.name for entry in offline]):
         fleet.environment.pause(max(0.0, remaining - elapsed))
     later = read_without_evidence(fleet, reads, qnetd_address)
-    insufficient = {proof.node: proof for proof in _proofs(fleet, facts, monitor, statements) if not proof.suffices}
+    insufficient = {proof.node: proof for proof in _proofs(fleet, cluster, monitor, statements) if not proof.suffices}
     proofs = _proofs(fleet, later, monitor, statements)
     return replace(
         later, proofs=tuple(proof if proof.alive else insufficient.get(proof.node, proof) for proof in proofs)
@@ -114,10 +114,10 @@ def read_without_evidence(fleet: Fleet, reads: Reads, qnetd_address: str = "") -
     """Return the facts of :func:`observe` without EVIDENCE. Logins are tested while the cluster is being read."""
     logins = [item.node for item in reads if isinstance(item, Login)]
     login_results = start_in_background(partial(try_logins, fleet, logins)) if logins else None
-    facts = fleet.facts(*(item for item in reads if isinstance(item, Section)))
+    cluster = fleet.facts(*(item for item in reads if isinstance(item, Section)))
     if QNETD in reads:
-        facts = replace(facts, qnetd=query_qnetd(fleet, qnetd_address))
-    return replace(facts, logins=login_results()) if login_results else facts
+        cluster = replace(cluster, qnetd=query_qnetd(fleet, qnetd_address))
+    return replace(cluster, logins=login_results()) if login_results else cluster
 
 
 def query_qnetd(fleet: Fleet, address: str) -> QnetdFacts:
@@ -130,7 +130,7 @@ def query_qnetd(fleet: Fleet, address: str) -> QnetdFacts:
 
 
 def _proofs(
-    fleet: Fleet, facts: Cluster, monitor: LivenessMonitor, statements: Mapping[str, OperatorStatement]
+    fleet: Fleet, cluster: Cluster, monitor: LivenessMonitor, statements: Mapping[str, OperatorStatement]
 ) -> tuple[Proof, ...]:
     """Return the evidence for each offline node. Blocks until all observers have checked for signs of life."""
     from pvefleet.cli.evidence.command import gather_evidence, required_level
@@ -138,9 +138,9 @@ def _proofs(
     from pvefleet.model.quorum import expected_votes as expected
 
     listed = {entry.name: entry for entry in fleet.entries}
-    names = [name for name in expected.offline_nodes(facts) if name in listed]
+    names = [name for name in expected.offline_nodes(cluster) if name in listed]
     observations = (
-        gather_evidence(fleet, names, statements_by_node=statements, facts=facts, monitor=monitor) if names else {}
+        gather_evidence(fleet, names, statements_by_node=statements, facts=cluster, monitor=monitor) if names else {}
     )
     return tuple(evaluate_evidence(observations[name], required_level(fleet, listed[name])) for name in names)
 

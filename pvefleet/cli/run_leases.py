@@ -129,13 +129,13 @@ def require_down(fleet: Fleet, run: str, names: Sequence[str], off: Sequence[str
     entries = [entry for entry in fleet.entries if entry.name in names]
     if not entries:
         return
-    facts, listed = fleet.facts(HA, EVIDENCE), [entry.name for entry in entries]
+    cluster, listed = fleet.facts(HA, EVIDENCE), [entry.name for entry in entries]
     for node, standing in read_standing_statements(
-        fleet, facts, [name for name in listed if name not in stated]
+        fleet, cluster, [name for name in listed if name not in stated]
     ).items():
         stated[node] = OperatorStatement(off_statement(node), standing.how)
         present_note(standing.description)
-    evidence = gather_evidence(fleet, listed, statements_by_node=stated, facts=facts)
+    evidence = gather_evidence(fleet, listed, statements_by_node=stated, facts=cluster)
     for entry in entries:
         proof = evaluate_evidence(evidence[entry.name], required_level(fleet, entry))
         if proof.suffices:
@@ -160,9 +160,9 @@ def postponed_reverts(context: RunContext, run: KnownRun, procedure: Procedure[A
     titles = [step.title for step in steps]
     if not titles or down:
         return titles
-    facts = context.observe(frozenset({RUN_STORAGE}))
-    unwritable = lease_storage.blocking_findings(facts, lease_storage.acting_nodes(steps))
-    return titles if unwritable or find_split_brain(facts) else []
+    cluster = context.observe(frozenset({RUN_STORAGE}))
+    unwritable = lease_storage.blocking_findings(cluster, lease_storage.acting_nodes(steps))
+    return titles if unwritable or find_split_brain(cluster) else []
 
 
 def release_open_run(

@@ -57,17 +57,17 @@ def retry_run(
     with_goal = (step for step in steps_of(lanes) if not isinstance(step, DecisionStep))
     unfinished = [step for step in with_goal if step.id not in progress.ended]
     to_check = [step for step in unfinished if step.id in progress.acted or isinstance(step, VerificationStep)]
-    facts = run_context_for(fleet, procedure=procedure).observe(
+    cluster = run_context_for(fleet, procedure=procedure).observe(
         procedure.reads.union(*(step.reads for step in to_check))
     )
     for step in to_check:
-        verdict = first_unmet(step.goal, facts)
+        verdict = first_unmet(step.goal, cluster)
         if not verdict.met:
             raise Refused(
                 f"run {header.id} has no command left to run, and its step '{step.title}' still fails: {verdict.why}",
                 hint=suggest(procedure.traits.status_command),
             )
-    responded = tuple(node.name for node in facts.responding_nodes)
+    responded = tuple(node.name for node in cluster.responding_nodes)
     return RunNoteReport(header.id, "no command is left to run, and the failed checks pass now", responded, ())
 
 

@@ -387,11 +387,11 @@ def _confirm_still_off(
     other_clusters = read_other_clusters(
         fleet, sorted({entry.cluster for entry in entries if entry.name in statements})
     )
-    silent = {*unreachable, *(node.name for facts in other_clusters for node in facts.nodes if not node.responded)}
+    silent = {*unreachable, *(node.name for cluster in other_clusters for node in cluster.nodes if not node.responded)}
     if silent & statements.keys() and procedure.with_statements(()) is not None:
         nodes = tuple(unresponsive_node(node.name, "") if node.name in silent else node for node in fleet.nodes)
-        facts = replace(fleet, nodes=nodes).facts(EVIDENCE)
-        for node, standing in read_standing_statements(fleet, facts, sorted(silent & statements.keys())).items():
+        cluster = replace(fleet, nodes=nodes).facts(EVIDENCE)
+        for node, standing in read_standing_statements(fleet, cluster, sorted(silent & statements.keys())).items():
             silent.remove(node)
             present_note(standing.description)
     stated = ", ".join(statement.text for node, statement in statements.items() if node in silent)

@@ -38,9 +38,9 @@ def unresponsive_node(name: str, reason: str) -> Node:
     return SkippedNode(name, Unreachable(name, reason, reason=UnreachableReason.TIMEOUT))
 
 
-def restrict_to_polled_nodes(fleet: Fleet, facts: Cluster) -> Fleet:
-    """Return *fleet* restricted to the nodes that *facts* cover."""
-    names = {node.name for node in facts.nodes}
+def restrict_to_polled_nodes(fleet: Fleet, cluster: Cluster) -> Fleet:
+    """Return *fleet* restricted to the nodes that *cluster* covers."""
+    names = {node.name for node in cluster.nodes}
     return replace(
         fleet,
         entries=tuple(entry for entry in fleet.entries if entry.name in names),
@@ -48,17 +48,17 @@ def restrict_to_polled_nodes(fleet: Fleet, facts: Cluster) -> Fleet:
     )
 
 
-def skip_removed_nodes(fleet: Fleet, departing: Sequence[str], facts: Cluster) -> Fleet:
+def skip_removed_nodes(fleet: Fleet, departing: Sequence[str], cluster: Cluster) -> Fleet:
     """Return *fleet* with those of the *departing* nodes skipped that a run has already removed from the cluster.
 
-    *facts* are from the latest poll. A node counts as removed if it is unresponsive and not in the nodelist.
+    The facts are from the latest poll. A node counts as removed if it is unresponsive and not in the nodelist.
     """
-    return skip_unresponsive_nodes(fleet, [name for name in departing if not is_in_nodelist(facts, name)], facts)
+    return skip_unresponsive_nodes(fleet, [name for name in departing if not is_in_nodelist(cluster, name)], cluster)
 
 
-def skip_unresponsive_nodes(fleet: Fleet, names: Sequence[str], facts: Cluster) -> Fleet:
+def skip_unresponsive_nodes(fleet: Fleet, names: Sequence[str], cluster: Cluster) -> Fleet:
     """Return *fleet* with those of the nodes in *names* skipped that could not be read in the latest poll."""
-    return _skipping(fleet, {node.name: node.error for node in facts.nodes if node.name in names and node.error})
+    return _skipping(fleet, {node.name: node.error for node in cluster.nodes if node.name in names and node.error})
 
 
 def skip_unfit_node(fleet: Fleet, unfit: NodeUnfit) -> Fleet:

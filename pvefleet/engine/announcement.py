@@ -77,9 +77,9 @@ class Announcer:
         self._started = {step.id: _expected_by(step) for step in steps_of(lanes) if step.id in started}
         self._ended = set(history.ended)
 
-    def skip_unresponsive(self, facts: Cluster) -> None:
+    def skip_unresponsive(self, cluster: Cluster) -> None:
         """Leave out the nodes that did not respond to this poll, so that the run does not wait for them twice."""
-        self._unresponsive = frozenset(node.name for node in facts.nodes if not node.responded)
+        self._unresponsive = frozenset(node.name for node in cluster.nodes if not node.responded)
 
     def update(self, effects: Iterable[Effect | None], holders: Sequence[Node]) -> None:
         """Announce what the lanes' next *effects* will cause. A failed write is ignored: it only costs an alert."""

@@ -51,13 +51,13 @@ class Consequences:
 class QuorumGain(Protocol):
     """The guests that Proxmox VE starts by itself if a step gives nodes quorum."""
 
-    def reads(self, facts: Cluster) -> Reads:
-        """Return what must be polled to judge the starts. The result can grow when *facts* hold more."""
+    def reads(self, cluster: Cluster) -> Reads:
+        """Return what must be polled to judge the starts. The result can grow when the facts hold more."""
 
-    def findings(self, facts: Cluster) -> Iterable[Finding]:
+    def findings(self, cluster: Cluster) -> Iterable[Finding]:
         """Return the pre-check results of the starts."""
 
-    def describe(self, facts: Cluster) -> Iterable[str]:
+    def describe(self, cluster: Cluster) -> Iterable[str]:
         """Return the lines of a plan that name the starts."""
 
 
@@ -69,7 +69,7 @@ def requested_states(states: Iterable[tuple[str, str]]) -> Consequences:
 def maintenance_mode(node: str, *, enabled: bool) -> Consequences:
     """Return the consequences of a step that enables or disables the maintenance mode of *node*."""
 
-    def change(_facts: Cluster, ha: HaModel) -> HaModel:
+    def change(_cluster: Cluster, ha: HaModel) -> HaModel:
         states = dict(ha.node_states) or dict.fromkeys(ha.nodes, "online")
         return replace(ha, node_states={**states, node: "maintenance" if enabled else "online"})
 

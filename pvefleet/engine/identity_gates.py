@@ -25,7 +25,7 @@ class ExpectedObjects:
     states: dict[str, ObjectState] = field(default_factory=dict)
     replaced: Mapping[str, str] = field(default_factory=dict)
 
-    def adopt(self, steps: Iterable[Step], facts: Cluster) -> Observation:
+    def adopt(self, steps: Iterable[Step], cluster: Cluster) -> Observation:
         """Expect the objects that the finished *steps* have created, and return them for the journal."""
         created = [
             (step, target)
@@ -33,21 +33,21 @@ class ExpectedObjects:
             for target in step.targets
             if target.access is Access.CREATES and target.key not in self.replaced
         ]
-        seen = observe_objects(facts, created)
+        seen = observe_objects(cluster, created)
         self.states.update(seen.objects)
         return seen
 
-    def why_replaced(self, facts: Cluster, step: Step, target: Target, *, must_exist: bool) -> str:
+    def why_replaced(self, cluster: Cluster, step: Step, target: Target, *, must_exist: bool) -> str:
         """Return why *target* is not the planned object. Empty if it is, or if that is unknown.
 
         A missing object counts only with *must_exist*. Otherwise, the step's own checks decide about it.
         """
         before = self.states.get(target.key)
-        now = state_of(facts, step, target) if before else None
+        now = state_of(cluster, step, target) if before else None
         if target.key in self.replaced or before is None or now is None:
             return self.replaced.get(target.key, "")
         if not now.identity:
-            return _why_missing(facts, step, target) if must_exist and before.identity else ""
+            return _why_missing(cluster, step, target) if must_exist and before.identity else ""
         if not before.identity:
             return f"{target.label} has been created since the plan was made"
         if is_same(target, before, now):
@@ -59,9 +59,9 @@ class ExpectedObjects:
         )
 
 
-def _why_missing(facts: Cluster, step: Step, target: Target) -> str:
+def _why_missing(cluster: Cluster, step: Step, target: Target) -> str:
     """Return why *target* was not found. Some polls list only the guests of the nodes that respond."""
-    unreachable = [command.node for command in commands_of(step) if facts.responding_node(command.node) is None]
+    unreachable = [command.node for command in commands_of(step) if cluster.responding_node(command.node) is None]
     if unreachable:
         return f"{target.label} was not found, and {unreachable[0]} is unreachable"
     return f"{target.label} no longer exists"
@@ -96,15 +96,15 @@ def _guarded(step: Step, expected: ExpectedObjects, reverts: bool) -> Step:
     return replace(step, gate=(planned, *step.gate, readable), gate_reads=gate_reads)
 
 
-def targets_were_read(facts: Cluster, *, step: Step, expected: ExpectedObjects) -> Verdict:
+def targets_were_read(cluster: Cluster, *, step: Step, expected: ExpectedObjects) -> Verdict:
     """Check that the identity of each target of *step* is known."""
     for target in checked_targets(step):
-        if target.key in expected.states and state_of(facts, step, target) is None:
+        if target.key in expected.states and state_of(cluster, step, target) is None:
             return unmet(f"the configuration of {target.label} could not be read")
     return MET
 
 
-def targets_are_as_planned(facts: Cluster, *, step: Step, expected: ExpectedObjects, must_exist: bool) -> Verdict:
+def targets_are_as_planned(cluster: Cluster, *, step: Step, expected: ExpectedObjects, must_exist: bool) -> Verdict:
     """Check that no target of *step* is known to be another object than the plan saw."""
-    reasons = (expected.why_replaced(facts, step, target, must_exist=must_exist) for target in checked_targets(step))
+    reasons = (expected.why_replaced(cluster, step, target, must_exist=must_exist) for target in checked_targets(step))
     return failed_permanently(why) if (why := next(filter(None, reasons), "")) else MET

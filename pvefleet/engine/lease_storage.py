@@ -47,23 +47,23 @@ def uninvolved_nodes(
     return nodes - involved if nodes & involved else frozenset()
 
 
-def blocking_findings(facts: Cluster, required: Iterable[str]) -> tuple[Finding, ...]:
+def blocking_findings(cluster: Cluster, required: Iterable[str]) -> tuple[Finding, ...]:
     """Return a finding for each of the *required* nodes that cannot store a run."""
-    return _findings(facts, required, _REQUIRED)
+    return _findings(cluster, required, _REQUIRED)
 
 
-def left_out_findings(facts: Cluster, optional: Iterable[str]) -> tuple[Finding, ...]:
+def left_out_findings(cluster: Cluster, optional: Iterable[str]) -> tuple[Finding, ...]:
     """Return a finding for each of the *optional* nodes that cannot store a run."""
-    return _findings(facts, optional, _LEFT_OUT)
+    return _findings(cluster, optional, _LEFT_OUT)
 
 
-def _findings(facts: Cluster, nodes: Iterable[str], consequence: str) -> tuple[Finding, ...]:
-    return tuple(filter(None, (run_storage_finding(facts, node, consequence) for node in sorted(nodes))))
+def _findings(cluster: Cluster, nodes: Iterable[str], consequence: str) -> tuple[Finding, ...]:
+    return tuple(filter(None, (run_storage_finding(cluster, node, consequence) for node in sorted(nodes))))
 
 
-def require_writable(facts: Cluster, required: Iterable[str]) -> None:
+def require_writable(cluster: Cluster, required: Iterable[str]) -> None:
     """Raise NodeUnfit if one of the *required* nodes cannot store a run."""
-    if findings := blocking_findings(facts, required):
+    if findings := blocking_findings(cluster, required):
         raise _unfit(findings[0])
 
 

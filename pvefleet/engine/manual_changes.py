@@ -55,10 +55,10 @@ class ManualChanges:
     last_active: str
 
     @classmethod
-    def of_run(cls, header: Header, entries: Sequence[Entry], facts: Cluster) -> ManualChanges:
-        """Return the evidence in a run's journal and in *facts*, which must hold :data:`READS`."""
+    def of_run(cls, header: Header, entries: Sequence[Entry], cluster: Cluster) -> ManualChanges:
+        """Return the evidence in a run's journal and in *cluster*, which must hold :data:`READS`."""
         active = [entry.at for entry in entries if entry.phase == Phase.INTENT or entry.step == OBJECTS]
-        return cls(facts, recorded_objects(entries), header.started, active[-1] if active else header.started)
+        return cls(cluster, recorded_objects(entries), header.started, active[-1] if active else header.started)
 
     def with_own_changes(self, created: Observation) -> ManualChanges:
         """Return the evidence with the objects that the run has *created* but not journaled."""
@@ -159,7 +159,7 @@ class ManualChanges:
 
 
 def why_outdated(
-    targets: Iterable[tuple[Step, Target]], shown: Observation, shown_at: str, facts: Cluster
+    targets: Iterable[tuple[Step, Target]], shown: Observation, shown_at: str, cluster: Cluster
 ) -> Iterator[str]:
     """Yield why the consent given just now does not cover the objects that were *shown* at the time *shown_at*.
 
@@ -167,8 +167,8 @@ def why_outdated(
     so that the operator can still make the change by confirming a new plan promptly.
     """
     recorded = {key: RecordedObject(state, shown.clocks, shown_at) for key, state in shown.objects.items()}
-    evidence = ManualChanges(facts, recorded, started=shown_at, last_active=facts.taken_at)
-    is_late = seconds_since(shown_at, facts) > CONSENT_SECONDS
+    evidence = ManualChanges(cluster, recorded, started=shown_at, last_active=cluster.taken_at)
+    is_late = seconds_since(shown_at, cluster) > CONSENT_SECONDS
     for step, target in targets:
         if target.key not in recorded:
             continue
@@ -179,15 +179,15 @@ def why_outdated(
             yield why
 
 
-def seconds_since(timestamp: str, facts: Cluster) -> int:
-    """Return the seconds between *timestamp* and the poll of *facts*."""
-    return abs(unix_time(facts.taken_at) - unix_time(timestamp))
+def seconds_since(timestamp: str, cluster: Cluster) -> int:
+    """Return the seconds between *timestamp* and the poll of *cluster*."""
+    return abs(unix_time(cluster.taken_at) - unix_time(timestamp))
 
 
 @cached_per_facts
-def _tasks_by_guest(facts: Cluster) -> Mapping[str, Sequence[tuple[ClusterNode, Task]]]:
+def _tasks_by_guest(cluster: Cluster) -> Mapping[str, Sequence[tuple[ClusterNode, Task]]]:
     found: dict[str, list[tuple[ClusterNode, Task]]] = {}
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         history = node.get(TASK_HISTORY)
         for task in history.value.tasks if history and history.or_none else ():
             found.setdefault(task.upid.id, []).append((node, task))

@@ -90,8 +90,8 @@ def targets_of(steps: Iterable[Step]) -> Iterator[tuple[Step, Target]]:
     return ((step, target) for step in steps for target in step.targets)
 
 
-def observe_objects(facts: Cluster, targets: Iterable[tuple[Step, Target]]) -> Observation:
-    """Return the state of each target that *facts* show. The content is kept only where a step discards it.
+def observe_objects(cluster: Cluster, targets: Iterable[tuple[Step, Target]]) -> Observation:
+    """Return the state of each target that the facts show. The content is kept only where a step discards it.
 
     A missing object is kept only if a step creates it. Otherwise, it comes with the restore of a node's /etc/pve.
     """
@@ -100,15 +100,15 @@ def observe_objects(facts: Cluster, targets: Iterable[tuple[Step, Target]]) -> O
     created = {target.key for _, target in pairs if target.access is Access.CREATES}
     objects: dict[str, ObjectState] = {}
     for step, target in pairs:
-        if target.key not in objects and (state := state_of(facts, step, target, content=target.key in with_content)):
+        if target.key not in objects and (state := state_of(cluster, step, target, content=target.key in with_content)):
             objects[target.key] = state
     objects = {key: state for key, state in objects.items() if state.identity or key in created}
-    return Observation(objects, clocks_of(facts))
+    return Observation(objects, clocks_of(cluster))
 
 
-def clocks_of(facts: Cluster) -> dict[str, int]:
+def clocks_of(cluster: Cluster) -> dict[str, int]:
     """Return the Unix time on each node at the poll."""
-    return {node.name: int(node.machine.value.clock) for node in facts.responding_nodes if node.machine.or_none}
+    return {node.name: int(node.machine.value.clock) for node in cluster.responding_nodes if node.machine.or_none}
 
 
 def sections_to_add(step: Step, reads: Reads) -> Reads:
@@ -150,12 +150,12 @@ def _differs(before: str, now: str) -> bool:
     return before not in (now, _stored(now))
 
 
-def state_of(facts: Cluster, step: Step, target: Target, *, content: bool = False) -> ObjectState | None:
+def state_of(cluster: Cluster, step: Step, target: Target, *, content: bool = False) -> ObjectState | None:
     """Return the present state of a target of *step*, or None if it could not be read."""
-    nodes = _nodes_for(facts, step)
+    nodes = _nodes_for(cluster, step)
     if target.job:
-        return _job_state(facts, nodes, target)
-    guest = _find_guest(facts, nodes, target.vmid)
+        return _job_state(cluster, nodes, target)
+    guest = _find_guest(cluster, nodes, target.vmid)
     if guest is None or guest.conf is None:
         return ObjectState({}) if guest is _ABSENT else None
     if target.snapshot:
@@ -166,24 +166,24 @@ def state_of(facts: Cluster, step: Step, target: Target, *, content: bool = Fals
         return ObjectState({})
     if not (content and guest.is_complete):
         return state
-    return replace(state, content=dict(_guest_content(guest.conf)), running=runs_on_any_node(facts, target.vmid))
+    return replace(state, content=dict(_guest_content(guest.conf)), running=runs_on_any_node(cluster, target.vmid))
 
 
-def runs_on_any_node(facts: Cluster, vmid: int) -> bool:
+def runs_on_any_node(cluster: Cluster, vmid: int) -> bool:
     """Return whether any node is known to run the guest."""
-    processes = (node.guest_processes.or_none for node in facts.responding_nodes if node.has(GUESTS))
+    processes = (node.guest_processes.or_none for node in cluster.responding_nodes if node.has(GUESTS))
     return any(vmid in found.running for found in processes if found)
 
 
-def lock_of(facts: Cluster, step: Step, vmid: int) -> str:
+def lock_of(cluster: Cluster, step: Step, vmid: int) -> str:
     """Return the lock of a guest that *step* acts on; empty if it has none, or if that is unknown."""
-    guest = _find_guest(facts, _nodes_for(facts, step), vmid)
+    guest = _find_guest(cluster, _nodes_for(cluster, step), vmid)
     return (guest.conf.get("lock") or "") if guest and guest.conf else ""
 
 
-def owner_of(facts: Cluster, vmid: int) -> ClusterNode | None:
+def owner_of(cluster: Cluster, vmid: int) -> ClusterNode | None:
     """Return the guest's node if it has responded."""
-    return facts.responding_node(facts.reported_owner(vmid))
+    return cluster.responding_node(cluster.reported_owner(vmid))
 
 
 @dataclass(frozen=True, slots=True)
@@ -201,21 +201,21 @@ def _is_placeholder(conf: GuestConf, state: ObjectState) -> bool:
     return conf.get("lock") == "create" or state.identity.keys().isdisjoint({"name", "uuid", "macs"})
 
 
-def _by_quorum(facts: Cluster) -> list[ClusterNode]:
-    return sorted(facts.responding_nodes, key=lambda node: not node.is_known_quorate)
+def _by_quorum(cluster: Cluster) -> list[ClusterNode]:
+    return sorted(cluster.responding_nodes, key=lambda node: not node.is_known_quorate)
 
 
-def _nodes_for(facts: Cluster, step: Step) -> list[ClusterNode]:
+def _nodes_for(cluster: Cluster, step: Step) -> list[ClusterNode]:
     """Return the nodes in the order in which their copies of /etc/pve count: first those on which *step* acts."""
     acting = {command.node for command in commands_of(step)}
-    return sorted(_by_quorum(facts), key=lambda node: node.name not in acting)
+    return sorted(_by_quorum(cluster), key=lambda node: node.name not in acting)
 
 
 @cached_per_facts
-def _guests_by_node(facts: Cluster) -> Mapping[str, Mapping[int, _Guest]]:
+def _guests_by_node(cluster: Cluster) -> Mapping[str, Mapping[int, _Guest]]:
     """Return the guests that each node has read. A node whose read has failed is missing."""
     found = {}
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         configs, marks = node.get(GUEST_CONFIGS), node.get(GUEST_MARKS)
         if configs and configs.files.or_none:
             found[node.name] = {file.vmid: _Guest(file.type, file.conf, True) for file in configs.files.value.files}
@@ -224,8 +224,8 @@ def _guests_by_node(facts: Cluster) -> Mapping[str, Mapping[int, _Guest]]:
     return found
 
 
-def _find_guest(facts: Cluster, nodes: Collection[ClusterNode], vmid: int) -> _Guest | None:
-    by_node = _guests_by_node(facts)
+def _find_guest(cluster: Cluster, nodes: Collection[ClusterNode], vmid: int) -> _Guest | None:
+    by_node = _guests_by_node(cluster)
     for node in nodes:
         if guest := by_node.get(node.name, {}).get(vmid):
             return guest
@@ -233,7 +233,7 @@ def _find_guest(facts: Cluster, nodes: Collection[ClusterNode], vmid: int) -> _G
     if first is None or first.name not in by_node:
         return None
     # GUEST_MARKS has no guests of unresponsive nodes, on which a step cannot act anyway.
-    is_listed = vmid in guest_list_of(facts, first.name).or_else({})
+    is_listed = vmid in guest_list_of(cluster, first.name).or_else({})
     return None if GUEST_CONFIGS in first.sections and is_listed else _ABSENT
 
 
@@ -244,15 +244,15 @@ def _guest_content(conf: GuestConf) -> Iterator[tuple[str, str]]:
     yield from ((f"snapshot {snapshot.name}", str(snapshot.snaptime or 0)) for snapshot in conf.snapshots)
 
 
-def _job_state(facts: Cluster, nodes: Iterable[ClusterNode], target: Target) -> ObjectState | None:
+def _job_state(cluster: Cluster, nodes: Iterable[ClusterNode], target: Target) -> ObjectState | None:
     """Identify a job by the node that it writes to. The scheduler reverses a job whose guest has moved there."""
     for node in nodes:
         if file := node.replication_jobs.or_none:
             job = next((job for job in file.jobs if job.id == target.job), None)
             if job is None:
                 return ObjectState({})
-            place = guest_list_of(facts, node.name).or_else({}).get(job.guest)
-            is_reversed = place is not None and place.owner == facts.names.in_inventory(job.target)
+            place = guest_list_of(cluster, node.name).or_else({}).get(job.guest)
+            is_reversed = place is not None and place.owner == cluster.names.in_inventory(job.target)
             writes_to = job.source if job.source and is_reversed else job.target
             settings = {"schedule": job.schedule, "rate": job.rate, "comment": job.comment and placeholder(job.comment)}
             return ObjectState({"target": writes_to}, {name: _digest(str(value)) for name, value in settings.items()})

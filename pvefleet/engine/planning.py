@@ -70,20 +70,20 @@ def plan_reads(procedure: Procedure[Any]) -> Reads:
     return procedure.reads | PLAN_SECTIONS
 
 
-def accepts_for(procedure: Procedure[Any], facts: Cluster, accepts: Sequence[Accept]) -> tuple[Accept, ...]:
+def accepts_for(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept]) -> tuple[Accept, ...]:
     """Return the *accepts* that match a finding of *procedure*, for a command that makes several changes."""
-    findings = _findings(procedure, facts)
+    findings = _findings(procedure, cluster)
     return tuple(accept for accept in accepts if any(accept.covers(finding) for finding in findings))
 
 
-def _findings(procedure: Procedure[Any], facts: Cluster) -> tuple[Finding, ...]:
+def _findings(procedure: Procedure[Any], cluster: Cluster) -> tuple[Finding, ...]:
     """Return the procedure's findings. A split brain and blocking timeouts come before them, other timeouts after."""
-    split = None if procedure.allowed_in_split_brain else split_brain.find_split_brain(facts)
+    split = None if procedure.allowed_in_split_brain else split_brain.find_split_brain(cluster)
     for_safety = [path for path in procedure.traits.depends_on if isinstance(path, SafetyCritical)]
-    unread = partial(plan_timeout_findings, facts, required=procedure.traits.depends_on, for_safety=for_safety)
+    unread = partial(plan_timeout_findings, cluster, required=procedure.traits.depends_on, for_safety=for_safety)
     try:
-        own = findings_until_unread(procedure.findings, facts, SAFETY_SOURCE_UNREAD)
-        own_findings = tuple(with_caution(facts, finding) for finding in own)
+        own = findings_until_unread(procedure.findings, cluster, SAFETY_SOURCE_UNREAD)
+        own_findings = tuple(with_caution(cluster, finding) for finding in own)
     except (Refused, UsageError) as error:
         # An error such as "no such guest" proves nothing while there are two lists of guests, or the list is unread.
         if split:
@@ -98,11 +98,11 @@ def _findings(procedure: Procedure[Any], facts: Cluster) -> tuple[Finding, ...]:
     return (*blocking_findings, *own_findings, *(finding for finding in found if finding.code not in _UNREAD))
 
 
-def plan_with_retry(procedure: Procedure[Any], facts: Cluster, accepts: Sequence[Accept], poller: Poller) -> Planned:
-    """Plan from *facts*. While the plan is refused only for transient reasons, poll and retry for a few seconds."""
-    slow_reads = procedure.further_reads(facts)
+def plan_with_retry(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept], poller: Poller) -> Planned:
+    """Plan from *cluster*. While the plan is refused only for transient reasons, poll and retry for a few seconds."""
+    slow_reads = procedure.further_reads(cluster)
     reads = plan_reads(procedure) | slow_reads
-    facts = poller.poll(reads) if slow_reads else facts
+    cluster = poller.poll(reads) if slow_reads else cluster
 
     def decide(latest: Cluster) -> Planned:
         planned, further = plan(procedure, latest, accepts), Reads()
@@ -113,7 +113,7 @@ def plan_with_retry(procedure: Procedure[Any], facts: Cluster, accepts: Sequence
 
     return decide_with_retry(
         decide,
-        facts,
+        cluster,
         lambda: poller.poll(reads),
         poller.context.time,
         is_transient=lambda planned: planned.refusal_is_transient,
@@ -122,45 +122,45 @@ def plan_with_retry(procedure: Procedure[Any], facts: Cluster, accepts: Sequence
 
 def decide_with_retry(
     decide: Callable[[Cluster], _Decision],
-    facts: Cluster,
+    cluster: Cluster,
     poll: Callable[[], Cluster],
     time: Clock,
     is_transient: Callable[[_Decision], bool] = lambda _: False,
 ) -> _Decision:
-    """Decide from *facts*. Poll and retry for a few seconds after a transient result, or a refusal with a timeout."""
+    """Decide from *cluster*. Poll and retry for a few seconds after a transient result, or a refusal with a timeout."""
     end = time.monotonic() + _RETRY_TIMEOUT
     while True:
         try:
-            decision = decide(facts)
+            decision = decide(cluster)
         except Refused:
-            if not _has_timeout(facts) or time.monotonic() >= end:
+            if not _has_timeout(cluster) or time.monotonic() >= end:
                 raise
         else:
             if not is_transient(decision) or time.monotonic() >= end:
                 return decision
         time.pause(_RETRY_DELAY)
-        facts = poll()
+        cluster = poll()
 
 
-def _has_timeout(facts: Cluster) -> bool:
-    return any(seen.kind is ProblemKind.TIMED_OUT for node in facts.nodes for seen in observations_in(node))
+def _has_timeout(cluster: Cluster) -> bool:
+    return any(seen.kind is ProblemKind.TIMED_OUT for node in cluster.nodes for seen in observations_in(node))
 
 
 def _assess(
-    procedure: Procedure[Any], facts: Cluster, accepts: Sequence[Accept]
+    procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept]
 ) -> tuple[Procedure[Any], tuple[Finding, ...], RiskAssessment]:
     """Return the procedure with its accepted risks, the findings, and their assessment.
 
     An accepted risk can bring a guest into the plan, and with that guest further findings.
     """
-    findings = (*identity.identity_findings(facts), *_findings(procedure, facts))
+    findings = (*identity.identity_findings(cluster), *_findings(procedure, cluster))
     while True:
         risks = assess_risks(findings, accepts, always=identity.IDENTITY_CODES)
         keys = tuple(sorted(f"{risk.code}:{risk.subject}" for risk in risks.accepted))
         if getattr(procedure, "accepted", keys) == keys:
             return procedure, findings, risks
         procedure = replace(procedure, accepted=keys)  # type: ignore[type-var]
-        findings += _new_findings(_findings(procedure, facts), findings)
+        findings += _new_findings(_findings(procedure, cluster), findings)
 
 
 def _new_findings(findings: Sequence[Finding], known: Sequence[Finding]) -> tuple[Finding, ...]:
@@ -168,9 +168,9 @@ def _new_findings(findings: Sequence[Finding], known: Sequence[Finding]) -> tupl
     return tuple(finding for finding in findings if (finding.code, finding.subject) not in keys)
 
 
-def plan(procedure: Procedure[Any], facts: Cluster, accepts: Sequence[Accept]) -> Planned:
-    """Return the plan of *procedure* for *facts*. Raise UsageError for an invalid ``--accept``."""
-    procedure, findings, risks = _assess(procedure, facts, accepts)
+def plan(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept]) -> Planned:
+    """Return the plan of *procedure* for *cluster*. Raise UsageError for an invalid ``--accept``."""
+    procedure, findings, risks = _assess(procedure, cluster, accepts)
     # These findings can still follow from the steps.
     _require_valid_accepts(risks, tolerated=(*unreplicated_data.ACCEPTABLE_CODES, *quorum_gains.ACCEPTABLE_CODES))
     # A per-guest finding excludes only that guest.
@@ -185,27 +185,27 @@ def plan(procedure: Procedure[Any], facts: Cluster, accepts: Sequence[Accept]) -
     hint: Fix = ()
     refused_premise: list[str] = []
     try:
-        premise = procedure.premise(facts)
+        premise = procedure.premise(cluster)
         lanes = tuple(procedure.lanes(premise))
     except NothingToDo as nothing:
         idle_reason = nothing.message
         idle_command = next((step.command for step in nothing.advice if step.is_suggestion), idle_command)
         hint = () if all(step.is_suggestion for step in nothing.advice) else nothing.advice
     except Unread as error:
-        refused_premise, hint = [facts.explain(error)], (suggest(TaskCall("cluster.status")),)
+        refused_premise, hint = [cluster.explain(error)], (suggest(TaskCall("cluster.status")),)
     except Refused as refused:
         refused_premise, hint = [refused.message], refused.advice
-    pending = [step for lane in lanes for step in _pending_consequences(lane, facts)]
-    gains = quorum_gains.pending_gains((step for lane in lanes for step in lane.steps), facts)
-    missing_reads = quorum_gains.missing_reads(gains, facts)
-    follow_ups = quorum_gains.findings_of(gains, facts)
+    pending = [step for lane in lanes for step in _pending_consequences(lane, cluster)]
+    gains = quorum_gains.pending_gains((step for lane in lanes for step in lane.steps), cluster)
+    missing_reads = quorum_gains.missing_reads(gains, cluster)
+    follow_ups = quorum_gains.findings_of(gains, cluster)
     # The starts may have happened since the operator accepted their risks, as in a command that repeats its change.
     tolerated = quorum_gains.ACCEPTABLE_CODES if gains else ()
-    if unreplicated_data.needs_volumes(facts, pending):
+    if unreplicated_data.needs_volumes(cluster, pending):
         missing_reads |= unreplicated_data.READS
         tolerated += unreplicated_data.ACCEPTABLE_CODES
     else:
-        follow_ups += unreplicated_data.overwrite_findings(facts, pending)
+        follow_ups += unreplicated_data.overwrite_findings(cluster, pending)
     follow_ups = _new_findings(follow_ups, findings)
     findings += follow_ups
     risks = assess_risks(findings, accepts, always=identity.IDENTITY_CODES)
@@ -218,41 +218,41 @@ def plan(procedure: Procedure[Any], facts: Cluster, accepts: Sequence[Accept]) -
     transient = any(finding.code in {*_UNREAD, IMPORT_PENDING.code} for finding in risks.blocking)
     lacks_premise = refusals and premise is None and not risks.blocking
     if lacks_premise or any(finding.code in _UNREAD_OR_FAILED for finding in risks.blocking):
-        transient |= _has_timeout(facts)
+        transient |= _has_timeout(cluster)
     if not refusals:
-        blocked = _blocked_first_steps(lanes, facts)
+        blocked = _blocked_first_steps(lanes, cluster)
         # If the lanes are independent, a lane that cannot start does not block the others.
         if blocked and (procedure.traits.stops_all or len(blocked) >= sum(not lane.final for lane in lanes)):
             refusals = [f"{step.id}: {verdict.why}" for step, verdict in blocked]
             transient = not any(verdict.final for _, verdict in blocked)
-    steps = planned_steps(lanes, facts)
-    if not refusals and all(step.is_done(facts) for step in steps_of(lanes)):
+    steps = planned_steps(lanes, cluster)
+    if not refusals and all(step.is_done(cluster) for step in steps_of(lanes)):
         steps = ()
-    blocking, details = set(risks.blocking), procedure.plan_details(premise, facts)
-    holders = frozenset(node.name for node in facts.responding_nodes).difference(procedure.special_hosts.departing)
+    blocking, details = set(risks.blocking), procedure.plan_details(premise, cluster)
+    holders = frozenset(node.name for node in cluster.responding_nodes).difference(procedure.special_hosts.departing)
     optional: frozenset[str] = frozenset()
     if steps:
         if lease_storage.is_rescue(procedure, premise):
             optional = lease_storage.uninvolved_nodes(holders, lanes, steps, details.guests)
-        unwritable = lease_storage.blocking_findings(facts, holders - optional)
-        unwritable += write_checks.rejected_writes(facts, procedure, premise, lanes, steps, details.guests)
+        unwritable = lease_storage.blocking_findings(cluster, holders - optional)
+        unwritable += write_checks.rejected_writes(cluster, procedure, premise, lanes, steps, details.guests)
         refusals += [f"{finding.code}:{finding.subject}" for finding in unwritable]
         # The first blocker gives the advice, and a full disk may be the cause of the procedure's own findings.
         general = sum(finding.code in {*identity.IDENTITY_CODES, SPLIT_BRAIN} for finding in findings)
-        left_out = lease_storage.left_out_findings(facts, optional)
+        left_out = lease_storage.left_out_findings(cluster, optional)
         findings = (*findings[:general], *unwritable, *findings[general:], *left_out)
     elif refusals:
         # Such a node may be the reason why no target was found for a guest.
-        findings += lease_storage.blocking_findings(facts, holders)
+        findings += lease_storage.blocking_findings(cluster, holders)
     if steps or refusals:
-        findings += _new_findings(write_checks.write_faults(facts), findings)
+        findings += _new_findings(write_checks.write_faults(cluster), findings)
     is_ready = bool(steps) and not refusals
     report = PlanReport(
-        cluster=facts.cluster,
+        cluster=cluster.name,
         procedure=procedure.name,
         steps=steps,
         findings=tuple(
-            with_prerequisite(facts, finding, planned_task=procedure.name) if finding in blocking else finding
+            with_prerequisite(cluster, finding, planned_task=procedure.name) if finding in blocking else finding
             for finding in findings
         ),
         accepted=risks.accepted,
@@ -263,7 +263,7 @@ def plan(procedure: Procedure[Any], facts: Cluster, accepts: Sequence[Accept]) -
         summary=procedure.summary if premise is None else procedure.detailed_summary(premise),
         idle="" if steps or refusals else idle_reason,
         next_command="" if steps else idle_command,
-        impact=(*quorum_gains.describe(gains, facts), *procedure.impact(premise, facts)) if is_ready else (),
+        impact=(*quorum_gains.describe(gains, cluster), *procedure.impact(premise, cluster)) if is_ready else (),
         packages=details.packages,
         similar_lanes=details.similar_lanes,
     )
@@ -271,12 +271,12 @@ def plan(procedure: Procedure[Any], facts: Cluster, accepts: Sequence[Accept]) -
         # If every guest is excluded, the findings that exclude them are what blocks the change.
         excluding = [shown for shown, finding in zip(report.findings, findings, strict=True) if finding in blocking]
         report = replace(report, next_command=explain or procedure.traits.status_command)
-        hint = hint or write_checks.fix_for_rejected_writes(facts)
+        hint = hint or write_checks.fix_for_rejected_writes(cluster)
         report = _with_advice(report, report.blocking_findings or (excluding if premise is None else ()), hint)
-        report = _with_protection_last(report, facts, procedure.special_hosts.presumed_down)
+        report = _with_protection_last(report, cluster, procedure.special_hosts.presumed_down)
     elif hint:
         report = _with_advice(report, (), hint)
-    return Planned(procedure, facts, premise, lanes, report, transient, optional, missing_reads)
+    return Planned(procedure, cluster, premise, lanes, report, transient, optional, missing_reads)
 
 
 def _require_valid_accepts(risks: RiskAssessment, tolerated: Sequence[str]) -> None:
@@ -285,10 +285,10 @@ def _require_valid_accepts(risks: RiskAssessment, tolerated: Sequence[str]) -> N
     require_valid_accepts(replace(risks, unmatched=unmatched))
 
 
-def _pending_consequences(lane: Lane, facts: Cluster) -> Sequence[Step]:
+def _pending_consequences(lane: Lane, cluster: Cluster) -> Sequence[Step]:
     """Return the lane's steps with consequences, from the first one whose effect does not exist yet."""
     steps = (step for step in actions_in(lane.steps) if step.consequences)
-    return list(dropwhile(lambda step: step.is_done(facts), steps))
+    return list(dropwhile(lambda step: step.is_done(cluster), steps))
 
 
 def _with_advice(report: PlanReport, blockers: Sequence[Finding], hint: Fix) -> PlanReport:
@@ -302,9 +302,9 @@ def _with_advice(report: PlanReport, blockers: Sequence[Finding], hint: Fix) -> 
     return replace(report, advice=advice, next_command=f"on {step.node}: {step.command}" if step.node else step.command)
 
 
-def _with_protection_last(report: PlanReport, facts: Cluster, down: Collection[str]) -> PlanReport:
+def _with_protection_last(report: PlanReport, cluster: Cluster, down: Collection[str]) -> PlanReport:
     """End a refused rescue with the command that protects the data on the nodes that are *down*, if one is needed."""
-    fixes = (finding.advice for finding in power_on_findings(facts) if finding.subject in down) if down else ()
+    fixes = (finding.advice for finding in power_on_findings(cluster) if finding.subject in down) if down else ()
     steps = next_steps(next(iter(fixes), ()))
     if begins_with_protection(steps):
         return replace(report, advice=(*report.advice, *steps), next_command=steps[-1].command)
@@ -312,13 +312,13 @@ def _with_protection_last(report: PlanReport, facts: Cluster, down: Collection[s
     return replace(report, advice=(*(remark(step.text) for step in steps[:1]), *report.advice))
 
 
-def planned_steps(lanes: Sequence[Lane], facts: Cluster) -> tuple[PlannedStep, ...]:
+def planned_steps(lanes: Sequence[Lane], cluster: Cluster) -> tuple[PlannedStep, ...]:
     """Return the steps of *lanes* as a plan shows them, without the hidden steps that have nothing to do."""
     return tuple(
         planned_step(step, number)
         for number, lane in enumerate(lanes)
         for step in lane.steps
-        if not (is_hidden_if_done(step) and step.is_done(facts))
+        if not (is_hidden_if_done(step) and step.is_done(cluster))
     )
 
 
@@ -330,14 +330,14 @@ def planned_step(step: Step, lane: int) -> PlannedStep:
     return PlannedStep(step.id, step.title, commands, step.timeout, lane, step.transfers is not None)
 
 
-def _blocked_first_steps(lanes: Sequence[Lane], facts: Cluster) -> list[tuple[Step, Verdict]]:
+def _blocked_first_steps(lanes: Sequence[Lane], cluster: Cluster) -> list[tuple[Step, Verdict]]:
     """Return each lane's first pending step, with the verdict, if its gate fails and will not be waited for."""
     blocked = []
     for lane in lanes:
         for step in lane.steps:
-            if step.is_done(facts):
+            if step.is_done(cluster):
                 continue
-            verdict = first_unmet(step.gate, facts)
+            verdict = first_unmet(step.gate, cluster)
             if not verdict.met and (verdict.final or not step.gate_timeout):
                 blocked.append((step, verdict))
             break

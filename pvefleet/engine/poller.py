@@ -27,13 +27,13 @@ class Poller:
         """Poll the cluster and return the facts."""
         self._facts = None
         began = self.context.time.monotonic()
-        facts = self.context.observe(reads)
-        return self.store(facts, reads, began, self.context.time.monotonic())
+        cluster = self.context.observe(reads)
+        return self.store(cluster, reads, began, self.context.time.monotonic())
 
-    def store(self, facts: Cluster, reads: Reads, began: float, ended: float) -> Cluster:
+    def store(self, cluster: Cluster, reads: Reads, began: float, ended: float) -> Cluster:
         """Cache and return the facts of a poll that lasted from *began* to *ended*."""
-        self._facts, self._reads, self._began, self._ended = facts, reads, began, ended
-        return facts
+        self._facts, self._reads, self._began, self._ended = cluster, reads, began, ended
+        return cluster
 
     def cached(self, reads: Reads, *, idle_seconds: float = inf) -> Cluster | None:
         """Return the cached facts if they include *reads* and are still fresh, else None.

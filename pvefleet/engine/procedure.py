@@ -121,22 +121,22 @@ class Procedure(ABC, Generic[P]):
         """The change as a clause that begins with a verb: ``restart corosync on every node``."""
 
     @abstractmethod
-    def premise(self, facts: Cluster) -> P:
+    def premise(self, cluster: Cluster) -> P:
         """Return the facts that the plan depends on. Raise :class:`NothingToDo` if the goal already holds."""
 
     @abstractmethod
     def lanes(self, premise: P) -> Iterator[Lane]:
         """Yield the lanes. They must depend only on the options and *premise*, so that any host can rebuild them."""
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:  # noqa: ARG002
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:  # noqa: ARG002
         """Yield the pre-check results. A critical finding refuses the change unless it is acceptable and accepted."""
         return iter(())
 
-    def further_reads(self, facts: Cluster) -> Reads:  # noqa: ARG002
-        """Return slow sections that the plan needs only because of what *facts* show. The engine then polls again."""
+    def further_reads(self, cluster: Cluster) -> Reads:  # noqa: ARG002
+        """Return slow sections that the plan needs only because of what the facts show. The engine then polls again."""
         return frozenset()
 
-    def late_findings(self, facts: Cluster) -> Iterator[Finding]:  # noqa: ARG002
+    def late_findings(self, cluster: Cluster) -> Iterator[Finding]:  # noqa: ARG002
         """Yield the findings that can first appear during the run, and that ``run.resume --accept`` may accept."""
         return iter(())
 
@@ -157,14 +157,14 @@ class Procedure(ABC, Generic[P]):
         """
         return Confirmation()
 
-    def impact(self, premise: P, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: P, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         """Return a few short lines on the affected guests and their downtime or worst-case data loss.
 
         They are printed directly above the prompt. Shorten long lists of guests with ``core.formatting.listed``.
         """
         return ()
 
-    def plan_details(self, premise: P | None, facts: Cluster) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: P | None, cluster: Cluster) -> Details:  # noqa: ARG002
         """Return the tables and the diff that the plan shows. *premise* is as for :meth:`confirmation`."""
         return Details()
 

@@ -20,44 +20,44 @@ ACCEPTABLE_CODES: tuple[str, ...] = (STANDBY_NOT_CHECKED,)
 """The risks of a start that the operator can accept, besides a source that has timed out."""
 
 
-def pending_gains(steps: Iterable[Step], facts: Cluster) -> tuple[QuorumGain, ...]:
+def pending_gains(steps: Iterable[Step], cluster: Cluster) -> tuple[QuorumGain, ...]:
     """Return the distinct gains of the steps whose effect does not exist yet."""
-    gains = (step.gives_quorum for step in actions_in(steps) if step.gives_quorum and not step.is_done(facts))
+    gains = (step.gives_quorum for step in actions_in(steps) if step.gives_quorum and not step.is_done(cluster))
     return tuple(dict.fromkeys(gains))
 
 
-def missing_reads(gains: Iterable[QuorumGain], facts: Cluster) -> Reads:
-    """Return what *gains* need besides the sections that *facts* hold."""
-    needed = (item for gain in gains for item in gain.reads(facts))
-    return frozenset(item for item in needed if any(item not in node.sections for node in facts.responding_nodes))
+def missing_reads(gains: Iterable[QuorumGain], cluster: Cluster) -> Reads:
+    """Return what *gains* need besides the sections that the facts hold."""
+    needed = (item for gain in gains for item in gain.reads(cluster))
+    return frozenset(item for item in needed if any(item not in node.sections for node in cluster.responding_nodes))
 
 
-def findings_of(gains: Iterable[QuorumGain], facts: Cluster) -> tuple[Finding, ...]:
-    """Return the findings of those *gains* whose sections *facts* hold."""
-    found = (finding for gain in gains if _has_sections(gain, facts) for finding in gain.findings(facts))
+def findings_of(gains: Iterable[QuorumGain], cluster: Cluster) -> tuple[Finding, ...]:
+    """Return the findings of those *gains* whose sections the facts hold."""
+    found = (finding for gain in gains if _has_sections(gain, cluster) for finding in gain.findings(cluster))
     return tuple({(finding.code, finding.subject): finding for finding in found}.values())
 
 
-def describe(gains: Iterable[QuorumGain], facts: Cluster) -> tuple[str, ...]:
+def describe(gains: Iterable[QuorumGain], cluster: Cluster) -> tuple[str, ...]:
     """Return the lines of a plan that name the starts."""
-    return tuple(dict.fromkeys(line for gain in gains for line in gain.describe(facts)))
+    return tuple(dict.fromkeys(line for gain in gains for line in gain.describe(cluster)))
 
 
-def _has_sections(gain: QuorumGain, facts: Cluster) -> bool:
-    return not any(isinstance(item, Section) for item in missing_reads((gain,), facts))
+def _has_sections(gain: QuorumGain, cluster: Cluster) -> bool:
+    return not any(isinstance(item, Section) for item in missing_reads((gain,), cluster))
 
 
 def observe_for(gain: QuorumGain, observe: Callable[[Reads], Cluster], latest: Cluster | None = None) -> Cluster:
     """Return the facts that *gain* needs. The *latest* facts suffice if they show that no node gains quorum."""
     polled = Reads()
-    facts = latest or observe(polled)
-    while not (reads := gain.reads(facts)) <= polled:
+    cluster = latest or observe(polled)
+    while not (reads := gain.reads(cluster)) <= polled:
         polled |= reads
-        facts = observe(polled)
-    return facts
+        cluster = observe(polled)
+    return cluster
 
 
-def blockers(gain: QuorumGain, facts: Cluster, accepted: Iterable[TakenRisk]) -> Sequence[Finding]:
+def blockers(gain: QuorumGain, cluster: Cluster, accepted: Iterable[TakenRisk]) -> Sequence[Finding]:
     """Return the findings of *gain* that block its step, although the run has the *accepted* risks."""
     accepts = [Accept(risk.code, risk.subject, risk.reason) for risk in accepted]
-    return assess_risks(tuple(gain.findings(facts)), accepts).blocking
+    return assess_risks(tuple(gain.findings(cluster)), accepts).blocking

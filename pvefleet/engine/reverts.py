@@ -113,5 +113,5 @@ def _undo_steps(lane: Lane, past: History, intents: Mapping[str, str]) -> Iterat
             yield revert
 
 
-def _has_taken_effect(facts: Cluster, *, step: ActionStep, deadline: int) -> Verdict:
-    return MET if unix_time(facts.taken_at) >= deadline else first_unmet(step.done, facts)
+def _has_taken_effect(cluster: Cluster, *, step: ActionStep, deadline: int) -> Verdict:
+    return MET if unix_time(cluster.taken_at) >= deadline else first_unmet(step.done, cluster)

@@ -110,11 +110,11 @@ def _interrupted_creations(lanes: Sequence[Lane], entries: Sequence[Entry]) -> l
 
 
 def review_run(
-    header: Header, entries: Sequence[Entry], lanes: Sequence[Lane], facts: Cluster, goal: RunState
+    header: Header, entries: Sequence[Entry], lanes: Sequence[Lane], cluster: Cluster, goal: RunState
 ) -> Review:
-    """Return the review of the run with the original *lanes*. *facts* must hold :func:`reads_for`."""
-    evidence = ManualChanges.of_run(header, entries, facts)
-    to_run, history = _attempt(lanes, entries, goal, now=facts.taken_at)
+    """Return the review of the run with the original *lanes*. The facts must hold :func:`reads_for`."""
+    evidence = ManualChanges.of_run(header, entries, cluster)
+    to_run, history = _attempt(lanes, entries, goal, now=cluster.taken_at)
     interrupted = _interrupted_creations(lanes, entries)
     steps = [*steps_of(to_run), *interrupted]
     recreated = {target.key: evidence.why_recreated(step, target) for step, target in targets_of(steps)}
@@ -122,17 +122,17 @@ def review_run(
         {key: recorded.state for key, recorded in evidence.recorded.items()},
         {key: why for key, why in recreated.items() if why},
     )
-    adopted = expected.adopt((step for step in interrupted if step.is_done(facts)), facts)
+    adopted = expected.adopt((step for step in interrupted if step.is_done(cluster)), cluster)
     evidence = evidence.with_own_changes(adopted)
     overdue = (step.id for step in steps if step.id in history.in_progress and _is_overdue(step, evidence.stopped_for))
     history = replace(history, overdue=frozenset(overdue))
     is_ending = any(step.id in history.acted for step in actions_of(lane for lane in to_run if lane.final))
     reviewer = _Reviewer(evidence, expected, history, reverts=goal is not RunState.DONE, is_ending=is_ending)
     reviewed = tuple(replace(lane, steps=tuple(reviewer.review_lane(n, lane))) for n, lane in enumerate(to_run))
-    confirmed = observe_objects(facts, (pair for pair in targets_of(steps) if pair[1] in reviewer.changed))
+    confirmed = observe_objects(cluster, (pair for pair in targets_of(steps) if pair[1] in reviewer.changed))
     return Review(
         goal=goal,
-        facts=facts,
+        facts=cluster,
         lanes=reviewed,
         history=reviewer.history,
         expected=expected,
@@ -153,9 +153,9 @@ def _is_overdue(step: Step, seconds: float) -> bool:
     return seconds > step.timeout
 
 
-def effect_remains(facts: Cluster, *, finished: ActionStep) -> Verdict:
+def effect_remains(cluster: Cluster, *, finished: ActionStep) -> Verdict:
     """Check the effect of a finished step, for a later step that depends on it."""
-    verdict = first_unmet(finished.done, facts)
+    verdict = first_unmet(finished.done, cluster)
     return verdict if verdict.met else unmet(f"it depends on the finished step '{finished.title}', but {verdict.why}")
 
 
@@ -272,8 +272,8 @@ class _Reviewer:
         return step.settled if settled.met and Access.DISCARDS in {target.access for target in by_task} else ()
 
     def _why_replaced(self, step: ActionStep) -> str:
-        facts, targets = self.evidence.facts, self._existing_targets(step)
-        reasons = (self.expected.why_replaced(facts, step, target, must_exist=self.reverts) for target in targets)
+        cluster, targets = self.evidence.facts, self._existing_targets(step)
+        reasons = (self.expected.why_replaced(cluster, step, target, must_exist=self.reverts) for target in targets)
         return next(filter(None, reasons), "")
 
     def _existing_targets(self, step: ActionStep) -> list[Target]:

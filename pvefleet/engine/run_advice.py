@@ -52,8 +52,8 @@ def find_causes(failed: Sequence[Step], observe: Callable[[Reads], Cluster]) -> 
     diagnoses = [(step.id, step.diagnosis) for step in failed if step.diagnosis][:_MAX_DIAGNOSED]
     if not diagnoses:
         return {}
-    facts = observe(Reads({TASKS}).union(*(diagnosis.reads for _, diagnosis in diagnoses)))
-    return {step: cause for step, diagnosis in diagnoses if (cause := diagnosis.find(facts))}
+    cluster = observe(Reads({TASKS}).union(*(diagnosis.reads for _, diagnosis in diagnoses)))
+    return {step: cause for step, diagnosis in diagnoses if (cause := diagnosis.find(cluster))}
 
 
 def find_leftovers(lanes: Sequence[Lane], past: History, observe: Callable[[Reads], Cluster]) -> dict[str, Fix]:
@@ -62,16 +62,16 @@ def find_leftovers(lanes: Sequence[Lane], past: History, observe: Callable[[Read
     unfinished = [step for step in steps if step.leftovers and step.id in past.in_progress]
     if not unfinished:
         return {}
-    facts = observe(Reads().union(*(step.reads for step in unfinished)))
-    found = {step.id: _leftovers_of(step, facts) for step in unfinished}
+    cluster = observe(Reads().union(*(step.reads for step in unfinished)))
+    found = {step.id: _leftovers_of(step, cluster) for step in unfinished}
     return {step: repairs for step, repairs in found.items() if repairs}
 
 
-def _leftovers_of(step: ActionStep, facts: Cluster) -> Fix:
+def _leftovers_of(step: ActionStep, cluster: Cluster) -> Fix:
     try:
-        return tuple(step.leftovers(facts)) if step.leftovers else ()
+        return tuple(step.leftovers(cluster)) if step.leftovers else ()
     except Unread as error:
-        return (remark(f"it is unknown what the step '{step.title}' has left behind: {facts.explain(error)}"),)
+        return (remark(f"it is unknown what the step '{step.title}' has left behind: {cluster.explain(error)}"),)
 
 
 def abort_if_hopeless(lanes: Sequence[Lane], outcome: Outcome[Any], entries: Sequence[Entry]) -> Fix:
@@ -83,10 +83,10 @@ def abort_if_hopeless(lanes: Sequence[Lane], outcome: Outcome[Any], entries: Seq
     steps = [step for step in actions_of(lanes) if step.id in outcome.stuck and step.id not in acted_now]
     if not (steps and outcome.is_open and outcome.observe and last_epoch(entries) > 1):
         return ()
-    facts = outcome.observe(Reads().union(*(step.reads for step in steps)))
+    cluster = outcome.observe(Reads().union(*(step.reads for step in steps)))
     for step in steps:
-        settled = first_unmet(step.settled, facts)
-        if step.is_done(facts) and settled.final and not settled.blocker:
+        settled = first_unmet(step.settled, cluster)
+        if step.is_done(cluster) and settled.final and not settled.blocker:
             return remark("another resume would fail at the same step, so abort the run"), suggest(
                 outcome.abort_command
             )

@@ -153,9 +153,9 @@ def _require_unchanged(
     targets = list(targets_of(steps))
     if not targets or manual_changes.seconds_since(shown.taken_at, now) <= manual_changes.PROMPT_SECONDS:
         return
-    facts = poller.poll(sections_for([target for _, target in targets]) | manual_changes.READS)
+    cluster = poller.poll(sections_for([target for _, target in targets]) | manual_changes.READS)
     as_shown = replace(objects, clocks=clocks_of(shown))
-    if why := next(manual_changes.why_outdated(targets, as_shown, shown.taken_at, facts), ""):
+    if why := next(manual_changes.why_outdated(targets, as_shown, shown.taken_at, cluster), ""):
         raise _outdated_plan(why)
 
 
@@ -185,17 +185,17 @@ def review(known: KnownRun, procedure: Procedure[Any], context: RunContext, goal
 
     # A source may have timed out once.
     current = poll() if (first := poll()).lapsed or first.changed else first
-    facts = current.facts
-    if (mismatch := next(identity_findings(facts), None)) is not None:
+    cluster = current.facts
+    if (mismatch := next(identity_findings(cluster), None)) is not None:
         raise Refused(f"{mismatch.code}: {mismatch.message}", hint=mismatch.advice)
-    if not _is_allowed_in_split_brain(procedure, current) and (split := split_brain.find_split_brain(facts)):
+    if not _is_allowed_in_split_brain(procedure, current) and (split := split_brain.find_split_brain(cluster)):
         raise split_brain.refusal(split, lease_of="" if known.closed or goal is RunState.CLEANED else header.id)
     judgement = compare_with_cluster(
-        header.fingerprint, {node.name: node.fingerprint for node in facts.responding_nodes}, header.nodes
+        header.fingerprint, {node.name: node.fingerprint for node in cluster.responding_nodes}, header.nodes
     )
     if judgement.match is ClusterMatch.ANOTHER:
         raise Refused(f"run {header.id} is from another cluster: {judgement.reason}")
-    lease_storage.require_writable(facts, _required_nodes(header, procedure, current))
+    lease_storage.require_writable(cluster, _required_nodes(header, procedure, current))
     return current
 
 
@@ -332,16 +332,16 @@ def _take_over(
     risks: Sequence[TakenRisk] = (),
 ) -> RunReport:
     current = review(known, procedure, context, goal)
-    facts, header = current.facts, known.header
+    cluster, header = current.facts, known.header
     if shown and (unconfirmed := next(current.changes_since(shown), "")):
         raise _outdated_plan(unconfirmed)
-    claimed = header if header.fingerprint.known else replace(header, fingerprint=facts.fingerprint)
+    claimed = header if header.fingerprint.known else replace(header, fingerprint=cluster.fingerprint)
     if risks:
         claimed = replace(claimed, options=json.dumps(encode(procedure)), accepted=(*header.accepted, *risks))
     lanes = with_step_guard(procedure, current.lanes, cache(context.observe), claimed.accepted)
     run_lease = Lease(header.id, epoch, context.owner, claimed.fingerprint)
     optional = set(header.nodes) - _required_nodes(header, procedure, current)
-    taken = take_lease(run_lease, holders, context, quorate=_writable_members(facts), optional=optional)
+    taken = take_lease(run_lease, holders, context, quorate=_writable_members(cluster), optional=optional)
     holders = [node for node in holders if node.name not in taken.left_out]
     if claimed != header:
         _rewrite_header(claimed, context, run_lease, holders)
@@ -351,7 +351,7 @@ def _take_over(
     scheduler.data_guard, scheduler.reverts = DataGuard(claimed.accepted), goal is not RunState.DONE
     scheduler.expected = current.expected
     scheduler.expected.states.update(current.consented.objects)
-    notes = (*_lease_notes(taken, facts), *current.notes)
+    notes = (*_lease_notes(taken, cluster), *current.notes)
     return execute_run(scheduler, procedure, lanes, current.history, goal, notes, current.consented)
 
 
@@ -365,17 +365,17 @@ def _rewrite_header(header: Header, context: RunContext, run_lease: Lease, holde
     )
 
 
-def _lease_notes(taken: lease.AcquiredLease, facts: Cluster) -> tuple[str, ...]:
+def _lease_notes(taken: lease.AcquiredLease, cluster: Cluster) -> tuple[str, ...]:
     """Return the notes on the lease. A standalone host has no quorum to lose, and needs no cluster lock."""
-    is_standalone = all(in_no_cluster(node) for node in facts.responding_nodes)
+    is_standalone = all(in_no_cluster(node) for node in cluster.responding_nodes)
     return tuple(note for note in taken.notes if not (is_standalone and note == lease.NO_CLUSTER_LOCK))
 
 
-def _writable_members(facts: Cluster) -> tuple[str, ...]:
+def _writable_members(cluster: Cluster) -> tuple[str, ...]:
     """Return the members that can write to the shared /etc/pve now. A standalone node's /etc/pve is not shared."""
     members = [
         node.name
-        for node in facts.responding_nodes
+        for node in cluster.responding_nodes
         if node.pmxcfs.or_none and node.pmxcfs.value.writable and node.is_known_quorate
     ]
-    return prefer_writable(facts, members)
+    return prefer_writable(cluster, members)

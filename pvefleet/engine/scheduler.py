@@ -166,14 +166,14 @@ class Scheduler:
     def _serve_from_cache(self, players: Sequence[RunningLane]) -> bool:
         """Serve the lanes that accept cached facts, and return whether there were any."""
         answers = [
-            (player, facts)
+            (player, cluster)
             for player in players
             if isinstance(player.effect, Observe)
             and player.effect.allow_cached
-            and (facts := self.poller.cached(player.effect.reads))
+            and (cluster := self.poller.cached(player.effect.reads))
         ]
-        for player, facts in answers:
-            player.send(facts)
+        for player, cluster in answers:
+            player.send(cluster)
         return bool(answers)
 
     def _record(self, players: Sequence[RunningLane]) -> None:
@@ -184,9 +184,9 @@ class Scheduler:
         ]
         # An outcome can be observed again, so it is buffered and written with the next entry, before any other action.
         self._unwritten += [self.new_entry(record.step.id, record.phase, record.why) for record in journaled]
-        if facts := self.poller.latest:
+        if cluster := self.poller.latest:
             finished = (record.step for record in records if record.phase in (Phase.DONE, Phase.ALREADY))
-            self.journal_objects(self.expected.adopt(finished, facts))
+            self.journal_objects(self.expected.adopt(finished, cluster))
         for record in records:
             if (
                 record.phase is not Phase.ALREADY
@@ -263,11 +263,11 @@ class Scheduler:
             if step.id in self._checked_starts:
                 self._checked_starts.remove(step.id)
                 continue
-            facts = quorum_gains.observe_for(step.gives_quorum, self.poller.poll, self.poller.latest)
-            if blockers := quorum_gains.blockers(step.gives_quorum, facts, self.data_guard.accepted):
+            cluster = quorum_gains.observe_for(step.gives_quorum, self.poller.poll, self.poller.latest)
+            if blockers := quorum_gains.blockers(step.gives_quorum, cluster, self.data_guard.accepted):
                 player.send(NotRun(f"{blockers[0].message} ({blockers[0].code})"))
                 return True
-            if facts.other_clusters:
+            if cluster.other_clusters:
                 # Another cluster can take long to answer, so the gate is evaluated again.
                 self._checked_starts.add(step.id)
                 player.send(Delayed())
@@ -279,10 +279,10 @@ class Scheduler:
         late = {command.node for step in steps for command in commands_of(step)} - {node.name for node in self.holders}
         if not late:
             return {}
-        facts, failures = self.poller.poll(Reads()), {}
+        cluster, failures = self.poller.poll(Reads()), {}
         for name in sorted(late):
             try:
-                _take_lease_on_late_node(name, self.lease, facts, self.context)
+                _take_lease_on_late_node(name, self.lease, cluster, self.context)
             except Refused as refused:
                 failures[name] = refused.message
                 continue
@@ -304,16 +304,16 @@ class Scheduler:
             time.pause(self._pace.next_delay(time.monotonic(), waiting=len(players), ahead=ahead))
         began = time.monotonic()
         reads = Reads().union(*(player.reads(began) for player in players))
-        facts = self.poller.poll(reads)
-        self.split_brain.update(facts)
+        cluster = self.poller.poll(reads)
+        self.split_brain.update(cluster)
         if self.announcer:
-            self.announcer.skip_unresponsive(facts)
+            self.announcer.skip_unresponsive(cluster)
         now, advanced = time.monotonic(), 0
         for player in players:
             settling = player.settling
-            answer: Cluster | Verdict | None = facts
+            answer: Cluster | Verdict | None = cluster
             if settling is not None:
-                answer = settling.evaluate(facts, began=began, now=now)
+                answer = settling.evaluate(cluster, began=began, now=now)
                 if answer is None:
                     self._emit_waiting(player, settling, now, alone=len(players) == 1)
                     continue
@@ -443,12 +443,12 @@ class Scheduler:
         )
 
 
-def _take_lease_on_late_node(name: str, run_lease: Lease, facts: Cluster, context: RunContext) -> None:
+def _take_lease_on_late_node(name: str, run_lease: Lease, cluster: Cluster, context: RunContext) -> None:
     """Take the run's lease on the node *name*. Raise Refused if the node is unreachable, foreign or leased."""
-    node = facts.responding_node(name)
+    node = cluster.responding_node(name)
     if node is None:
         raise Refused(f"{name} is unreachable and does not hold the lease of this run")
-    if (mismatch := next(identity_findings(facts), None)) is not None:
+    if (mismatch := next(identity_findings(cluster), None)) is not None:
         raise Refused(f"{mismatch.code}: {mismatch.message}")
     judgement = compare_with_cluster(run_lease.cluster, {name: node.fingerprint}, (name,))
     if judgement.match is ClusterMatch.ANOTHER:

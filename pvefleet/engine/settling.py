@@ -69,19 +69,19 @@ class Settling:
         """Return the sections that a poll needs besides those of the checks."""
         return Reads({TRANSFERS} if self.watch and now - self.start >= _WATCH_AFTER_SECONDS else ())
 
-    def evaluate(self, facts: Cluster, *, began: float, now: float) -> Verdict | None:
+    def evaluate(self, cluster: Cluster, *, began: float, now: float) -> Verdict | None:
         """Evaluate a poll that lasted from *began* to *now*. Return the verdict, or None to keep waiting.
 
         A check that fails during the stability period restarts that period.
         """
         self._poll_seconds = now - began
         self._poll_count += 1
-        verdict = first_unmet(self.checks, facts)
+        verdict = first_unmet(self.checks, cluster)
         was_final, self._was_final = self._was_final, verdict.final
         self.why = verdict.why
         if verdict.met:
             steady = None if isinstance(self.step, DecisionStep) else self.step.steady
-            steady_value = steady(facts) if steady else None
+            steady_value = steady(cluster) if steady else None
             if self.passing_since is None or steady_value != self._steady:
                 self.passing_since, self._steady = began, steady_value
                 self._duration_text = self._how_long(began, now)
@@ -95,7 +95,7 @@ class Settling:
         else:
             self.passing_since = None
             if self.watch:
-                if self.watch.update(facts):
+                if self.watch.update(cluster):
                     self._extension = now - self.start
                 self.why = self.watch.describe(verdict.why)
         # While the checks pass, extend the timeout by twice the stability period, so that a flapping state still ends.

@@ -20,12 +20,12 @@ class ReinstalledHost:
     name: str
     authorities: tuple[str, ...]
 
-    def with_future_identity(self, facts: Cluster) -> Cluster:
-        """Return *facts* in which the host already has the node's hostname and, after its own CA, the future one.
+    def with_future_identity(self, cluster: Cluster) -> Cluster:
+        """Return *cluster* in which the host already has the node's hostname and, after its own CA, the future one.
 
         The identity checks then pass, and the run still belongs to the cluster when it is resumed after the change.
         """
-        return replace(facts, nodes=tuple(self._adjusted(node) for node in facts.nodes))
+        return replace(cluster, nodes=tuple(self._adjusted(node) for node in cluster.nodes))
 
     def _adjusted(self, node: ClusterNode) -> ClusterNode:
         machine, own = node.machine.or_none, node.fingerprint.authorities

@@ -16,9 +16,9 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum.state import split_brain_findings
 
 
-def find_split_brain(facts: Cluster) -> Finding | None:
-    """Return the finding for a split brain, or None if *facts* show none."""
-    return next(split_brain_findings(facts, facts.membership), None)
+def find_split_brain(cluster: Cluster) -> Finding | None:
+    """Return the finding for a split brain, or None if the facts show none."""
+    return next(split_brain_findings(cluster, cluster.membership), None)
 
 
 def refusal(finding: Finding, *, lease_of: str = "") -> Refused:
@@ -46,12 +46,12 @@ class SplitBrainWatch:
     reason: str = ""
     _quorate_nodes: frozenset[str] = frozenset()
 
-    def update(self, facts: Cluster) -> None:
+    def update(self, cluster: Cluster) -> None:
         """Evaluate a poll. A split brain has ended only if every node that was quorate has reported its membership."""
         if self.exempt:
             return
-        partitions = facts.membership.partitions
-        if finding := find_split_brain(facts):
+        partitions = cluster.membership.partitions
+        if finding := find_split_brain(cluster):
             self.reason = f"{finding.message} ({finding.code})"
             self._quorate_nodes = frozenset(name for part in partitions if part.quorate for name in part.viewers)
         elif self._quorate_nodes <= {name for part in partitions for name in part.viewers}:

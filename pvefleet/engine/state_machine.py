@@ -214,7 +214,7 @@ def drive_lane(lane: Lane, history: History) -> Generator[Effect, Any, Stopped |
     to_skip = {name for decision in decisions if decision.id in history.skipped for name in decision.skips}
     # Nothing acts between two finished verifications, so one poll serves them all.
     finished_reads = Reads().union(*(step.reads for step in steps if step.id in history.ended))
-    facts: Cluster | None = None
+    cluster: Cluster | None = None
     for index, step in enumerate(steps):
         if step.id in to_skip:
             ending = _Ending(Phase.SKIPPED)
@@ -224,11 +224,11 @@ def drive_lane(lane: Lane, history: History) -> Generator[Effect, Any, Stopped |
                 to_skip.update(step.skips)
         else:
             if step.id in history.ended:
-                facts = facts or (yield Observe(step, finished_reads))
-                if step.is_done(facts):
+                cluster = cluster or (yield Observe(step, finished_reads))
+                if step.is_done(cluster):
                     continue
             ending = yield from _drive_step(step, _reads_ahead(steps[index + 1 :]), history)
-            facts = None
+            cluster = None
         yield Record(step, ending.phase, ending.why)
         if ending.phase not in COMPLETED_PHASES:
             return Stopped(step, ending.phase, ending.why, ending.blocker)
@@ -244,16 +244,16 @@ def _reads_ahead(following: Sequence[Step]) -> Reads:
 
 def _decide(step: DecisionStep) -> Generator[Effect, Any, _Ending]:
     """Make a decision on a poll that passes its gate."""
-    facts = yield Observe(step, step.all_reads)
-    gate = first_unmet(step.gate, facts)
+    cluster = yield Observe(step, step.all_reads)
+    gate = first_unmet(step.gate, cluster)
     if not gate.met:
         gate = yield AwaitGate(step, 0.0)
         if gate.met:
-            facts = yield Observe(step, step.all_reads)
-            gate = first_unmet(step.gate, facts)
+            cluster = yield Observe(step, step.all_reads)
+            gate = first_unmet(step.gate, cluster)
     if not gate.met:
         return _Ending(Phase.REFUSED, gate.why, gate.blocker)
-    verdict = evaluate(step.skip_if, facts)
+    verdict = evaluate(step.skip_if, cluster)
     return _Ending(Phase.SKIPPED if verdict.met else Phase.ALREADY, verdict.why)
 
 
@@ -266,11 +266,11 @@ def _drive_step(step: StepWithGoal, next_reads: Reads, history: History) -> Gene
         if interrupted.met:
             return _Ending(Phase.DONE)
 
-    facts = yield from _check_need(step, interrupted)
-    if isinstance(facts, _Ending):
-        return facts
+    cluster = yield from _check_need(step, interrupted)
+    if isinstance(cluster, _Ending):
+        return cluster
 
-    gate = yield from _evaluate_gate(step, facts)
+    gate = yield from _evaluate_gate(step, cluster)
     failure = Phase.REFUSED
     for delay in _RETRY_DELAYS:
         if ending := (yield from _pass_gate(step, gate, delay, failure)):
@@ -300,13 +300,13 @@ def _resume(settle: Settle, *, is_overdue: bool) -> Generator[Effect, Any, Verdi
 
 def _had_no_effect(step: StepWithGoal) -> Generator[Effect, Any, bool]:
     """Poll whether the step's effect is missing, and neither a task nor a booting node can still bring it."""
-    facts: Cluster = yield Observe(step, step.all_reads | ({TASKS, TRANSFERS} if step.transfers else {TASKS}))
-    tasks = (node[TASKS] for node in facts.nodes)
+    cluster: Cluster = yield Observe(step, step.all_reads | ({TASKS, TRANSFERS} if step.transfers else {TASKS}))
+    tasks = (node[TASKS] for node in cluster.nodes)
     is_idle = all(found.is_read and not any(task.running for task in found.value) for found in tasks)
     # A transfer may be the work of HA or of the replication scheduler.
-    if step.transfers and step.transfers.may_be_running(facts):
+    if step.transfers and step.transfers.may_be_running(cluster):
         is_idle = False
-    return not step.is_done(facts) and (is_idle or first_unmet(step.gate, facts).met)
+    return not step.is_done(cluster) and (is_idle or first_unmet(step.gate, cluster).met)
 
 
 def _check_need(step: StepWithGoal, interrupted: Verdict | None) -> Generator[Effect, Any, Cluster | _Ending]:
@@ -314,56 +314,56 @@ def _check_need(step: StepWithGoal, interrupted: Verdict | None) -> Generator[Ef
 
     *interrupted* is the verdict of phase 1, if that has run.
     """
-    facts: Cluster = yield Observe(step, step.all_reads, allow_cached=step.allow_cached_facts)
-    if _is_inconclusive(step, facts):
-        facts = yield Observe(step, step.all_reads)
-    if step.is_done(facts):
+    cluster: Cluster = yield Observe(step, step.all_reads, allow_cached=step.allow_cached_facts)
+    if _is_inconclusive(step, cluster):
+        cluster = yield Observe(step, step.all_reads)
+    if step.is_done(cluster):
         if interrupted is None:
-            return _already_done(step, facts)
-        unsettled = first_unmet(step.goal, facts)
+            return _already_done(step, cluster)
+        unsettled = first_unmet(step.goal, cluster)
         return _Ending(Phase.STUCK, unsettled.why or interrupted.why, unsettled.blocker)
-    if _data_loss(step, facts):
+    if _data_loss(step, cluster):
         # A skip is final, so a second poll must confirm it.
-        facts = yield Observe(step, step.all_reads)
-        if why := _data_loss(step, facts):
+        cluster = yield Observe(step, step.all_reads)
+        if why := _data_loss(step, cluster):
             return _Ending(Phase.SKIPPED, why)
-    return facts
+    return cluster
 
 
-def _is_inconclusive(step: StepWithGoal, facts: Cluster) -> bool:
+def _is_inconclusive(step: StepWithGoal, cluster: Cluster) -> bool:
     """Return whether this single poll would refuse the step although one of its sources timed out or failed.
 
     A step that requires a period of stability gets no second poll, and neither does a sign of life.
     """
-    if step.gate_timeout or step.stable_for or step.allow_cached_facts or step.is_done(facts):
+    if step.gate_timeout or step.stable_for or step.allow_cached_facts or step.is_done(cluster):
         return False
-    gate = first_unmet(step.gate, facts)
-    if gate.met or gate.final or any(proof.alive for proof in facts.proofs):
+    gate = first_unmet(step.gate, cluster)
+    if gate.met or gate.final or any(proof.alive for proof in cluster.proofs):
         return False
-    kinds = {seen.kind for node in facts.responding_nodes for seen in observations_in(node)}
+    kinds = {seen.kind for node in cluster.responding_nodes for seen in observations_in(node)}
     return not kinds.isdisjoint({ProblemKind.TIMED_OUT, ProblemKind.FAILED})
 
 
-def _already_done(step: StepWithGoal, facts: Cluster) -> _Ending:
+def _already_done(step: StepWithGoal, cluster: Cluster) -> _Ending:
     if isinstance(step, VerificationStep) and step.note:
-        return _Ending(Phase.ALREADY, step.note(facts))
+        return _Ending(Phase.ALREADY, step.note(cluster))
     return _Ending(Phase.ALREADY)
 
 
-def _data_loss(step: StepWithGoal, facts: Cluster) -> str:
+def _data_loss(step: StepWithGoal, cluster: Cluster) -> str:
     """Return why a data check skips the step. While the gate fails too, the cause may be the same and may clear."""
     if not isinstance(step, ActionStep):
         return ""
-    verdict = first_unmet(step.data_checks, facts)
-    return verdict.why if not verdict.met and (verdict.final or first_unmet(step.gate, facts).met) else ""
+    verdict = first_unmet(step.data_checks, cluster)
+    return verdict.why if not verdict.met and (verdict.final or first_unmet(step.gate, cluster).met) else ""
 
 
-def _evaluate_gate(step: StepWithGoal, facts: Cluster) -> Generator[Effect, Any, Verdict]:
+def _evaluate_gate(step: StepWithGoal, cluster: Cluster) -> Generator[Effect, Any, Verdict]:
     """Phase 3: return the gate's verdict. A failure that may have cleared gets a second poll.
 
     A step that waits for its gate needs no second poll, and a step that requires a period of stability gets none.
     """
-    gate = first_unmet(step.preconditions, facts)
+    gate = first_unmet(step.preconditions, cluster)
     if gate.met or step.gate_timeout or step.stable_for:
         return gate
     may_have_cleared = gate.needs_second_poll if gate.final else step.allow_cached_facts or gate.transient
@@ -380,9 +380,9 @@ def _pass_gate(
         gate = yield AwaitGate(step, delay)
         # The operation that blocked the gate may have done this step's work, and so closed the gate permanently.
         if gate.met or gate.final:
-            facts = yield Observe(step, step.all_reads, allow_cached=True)
-            if step.is_done(facts):
-                return _already_done(step, facts)
+            cluster = yield Observe(step, step.all_reads, allow_cached=True)
+            if step.is_done(cluster):
+                return _already_done(step, cluster)
     return None if gate.met else _Ending(failure, gate.why, gate.blocker)
 
 
@@ -390,10 +390,10 @@ def _act(step: StepWithGoal, delay: float, failure: Phase) -> Generator[Effect, 
     """Phase 4: run the commands. Return the error of a failed command, or how the step ends if nothing was run."""
     outcome: NotRun | Failed | None = yield Act(step)
     while isinstance(outcome, Delayed):
-        facts = yield Observe(step, step.all_reads)
-        if step.is_done(facts):
-            return _already_done(step, facts)
-        gate = first_unmet(step.preconditions, facts)
+        cluster = yield Observe(step, step.all_reads)
+        if step.is_done(cluster):
+            return _already_done(step, cluster)
+        gate = first_unmet(step.preconditions, cluster)
         if not gate.met and step.gate_timeout:
             gate = yield AwaitGate(step, delay)
         if not gate.met:
@@ -427,8 +427,8 @@ def _settle(settle: Settle) -> Generator[Effect, Any, Verdict]:
     verdict: Verdict = yield settle
     if verdict.met or not isinstance(step, ActionStep) or step.remedy is None:
         return verdict
-    facts = yield Observe(step, step.all_reads)
-    if first_unmet(step.remedy.gate, facts).met:
+    cluster = yield Observe(step, step.all_reads)
+    if first_unmet(step.remedy.gate, cluster).met:
         # The journal records the remedy as another attempt at the same step.
         outcome = yield Act(replace(step, title=step.remedy.title, act=step.remedy.act))
         if not isinstance(outcome, NotRun):
@@ -442,9 +442,9 @@ def _retry_verbosely(settle: Settle, failed: Verdict) -> Generator[Effect, Any, 
     if not isinstance(step, ActionStep) or step.verbose_retry is None:
         return failed
     retry = step.verbose_retry
-    facts = yield Observe(step, step.all_reads | retry.reads)
-    commands = retry.select(facts, step.act)
-    if not (commands and first_unmet(step.preconditions, facts).met):
+    cluster = yield Observe(step, step.all_reads | retry.reads)
+    commands = retry.select(cluster, step.act)
+    if not (commands and first_unmet(step.preconditions, cluster).met):
         return failed
     # The journal records the retry as another attempt at the same step.
     outcome = yield Act(replace(step, title=f"{step.title}, again with debug output", act=commands))

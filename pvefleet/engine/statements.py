@@ -54,9 +54,9 @@ class StandingStatement:
         return f"{self.node} is off, as {self.owner} stated {span(self.age)} ago ({self.how})"
 
 
-def statement_entry(facts: Cluster, statements: Mapping[str, str], timestamp: str) -> Entry | None:
-    """Return the journal entry for those of the *statements* whose nodes *facts* confirm as down, if there are any."""
-    clocks, down = _clocks(facts), {proof.node for proof in facts.proofs if proof.suffices}
+def statement_entry(cluster: Cluster, statements: Mapping[str, str], timestamp: str) -> Entry | None:
+    """Return the journal entry for those of the *statements* whose nodes are confirmed down, if there are any."""
+    clocks, down = _clocks(cluster), {proof.node for proof in cluster.proofs if proof.suffices}
     if not (clocks and down & statements.keys()):
         return None
     stated = tuple(JournaledStatement(node, how, min(clocks)) for node, how in statements.items() if node in down)
@@ -78,9 +78,9 @@ def journaled_statements(run: KnownRun) -> Iterator[JournaledStatement]:
                 yield from decode(tuple[JournaledStatement, ...], json.loads(entry.why))
 
 
-def standing_statement(facts: Cluster, runs: Iterable[KnownRun], node: str) -> StandingStatement | None:
-    """Return the newest statement about *node* that still stands. *facts* need the EVIDENCE section."""
-    clocks, without_quorum = _clocks(facts), certain_seconds_without_quorum(facts, node)
+def standing_statement(cluster: Cluster, runs: Iterable[KnownRun], node: str) -> StandingStatement | None:
+    """Return the newest statement about *node* that still stands. The facts need the EVIDENCE section."""
+    clocks, without_quorum = _clocks(cluster), certain_seconds_without_quorum(cluster, node)
     if not (clocks and without_quorum):
         return None
     statements = (
@@ -93,5 +93,5 @@ def standing_statement(facts: Cluster, runs: Iterable[KnownRun], node: str) -> S
     return min(standing, key=lambda statement: statement.age, default=None)
 
 
-def _clocks(facts: Cluster) -> list[float]:
-    return [node.machine.value.clock for node in facts.responding_nodes if node.machine.or_none]
+def _clocks(cluster: Cluster) -> list[float]:
+    return [node.machine.value.clock for node in cluster.responding_nodes if node.machine.or_none]

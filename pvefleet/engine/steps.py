@@ -198,9 +198,9 @@ class _StepWithGoal(_GatedStep):
         """All checks that the step waits for."""
         return self.done
 
-    def is_done(self, facts: Cluster) -> bool:
+    def is_done(self, cluster: Cluster) -> bool:
         """Return whether the step has nothing to do."""
-        return first_unmet(self.done, facts).met
+        return first_unmet(self.done, cluster).met
 
     def wrap_done(self, wrapper: CheckWrapper, *, reads: Iterable[Readable] = ()) -> Self:
         """Return the step whose ``done`` checks are judged by *wrapper*, which needs the sections *reads*.
@@ -351,9 +351,9 @@ class DecisionStep(_GatedStep):
         if not self.skips:
             raise InvalidStep(f"step {self.id} can skip no step; use a VerificationStep")
 
-    def is_done(self, facts: Cluster) -> bool:
+    def is_done(self, cluster: Cluster) -> bool:
         """Return whether the decision would let its lane continue unchanged."""
-        return first_unmet(self.gate, facts).met and not evaluate(self.skip_if, facts).met
+        return first_unmet(self.gate, cluster).met and not evaluate(self.skip_if, cluster).met
 
 
 StepWithGoal = ActionStep | VerificationStep

@@ -216,10 +216,10 @@ def _has_no_process(run: KnownRun, context: RunContext, *, owner: str, down: Col
     return is_local and journal_copies.was_killed_locally(folder, run.header.id)
 
 
-def _guests_on(nodes: Collection[str], facts: Cluster) -> set[int]:
+def _guests_on(nodes: Collection[str], cluster: Cluster) -> set[int]:
     """Return the guests that *nodes* own."""
-    quorate = [node for node in facts.responding_nodes if node.is_known_quorate]
-    return {vmid for node in nodes for vmid in assigned_by_any(facts, quorate, node)}
+    quorate = [node for node in cluster.responding_nodes if node.is_known_quorate]
+    return {vmid for node in nodes for vmid in assigned_by_any(cluster, quorate, node)}
 
 
 def _mentions_any(header: Header, guests: Collection[int]) -> bool:

@@ -27,9 +27,9 @@ class Transfers:
     node: str = ""
     vmids: tuple[int, ...] = ()
 
-    def may_be_running(self, facts: Cluster) -> bool:
+    def may_be_running(self, cluster: Cluster) -> bool:
         """Check whether any node runs a transfer of this kind, or could not be asked."""
-        read = (node[TRANSFERS].or_none for node in facts.nodes)
+        read = (node[TRANSFERS].or_none for node in cluster.nodes)
         return any(found is None or any(transfer.kind is self.kind for transfer in found) for found in read)
 
 
@@ -50,11 +50,11 @@ class TransferWatch:
     _running: list[tuple[str, Transfer]] = field(default_factory=list)
     _is_unread: bool = False
 
-    def update(self, facts: Cluster) -> bool:
+    def update(self, cluster: Cluster) -> bool:
         """Record a poll, and return whether it shows progress."""
         awaited = self.awaited
-        nodes = [awaited.node] if awaited.node else [node.name for node in facts.responding_nodes]
-        read = {node: facts.node(node)[TRANSFERS].or_none for node in nodes}
+        nodes = [awaited.node] if awaited.node else [node.name for node in cluster.responding_nodes]
+        read = {node: cluster.node(node)[TRANSFERS].or_none for node in nodes}
         running = [(node, found) for node in nodes for found in read[node] or () if found.kind is awaited.kind]
         self._running = [(node, found) for node, found in running if found.vmid in awaited.vmids] or running
         self._is_unread = None in read.values()

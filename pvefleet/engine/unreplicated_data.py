@@ -31,23 +31,23 @@ ACCEPTABLE_CODES: tuple[str, ...] = (UNREPLICATED_DATA, UNEXPLAINED_DISKS)
 HA_UNREAD = "cannot check which guests HA would migrate: the HA configuration could not be read"
 
 
-def needs_volumes(facts: Cluster, steps: Iterable[Step], known: Collection[HaMove] = ()) -> bool:
-    """Return whether *steps* can be judged only after a poll of READS, which *facts* lack."""
-    if all(node.sections >= READS for node in facts.responding_nodes):
+def needs_volumes(cluster: Cluster, steps: Iterable[Step], known: Collection[HaMove] = ()) -> bool:
+    """Return whether *steps* can be judged only after a poll of READS, which the facts lack."""
+    if all(node.sections >= READS for node in cluster.responding_nodes):
         return False
     consequences = _consequences_of(steps)
     concerns_volumes = any(part.exposes or part.deletes_replicas for part in consequences)
-    return concerns_volumes or bool(_new_moves(facts, consequences, known))
+    return concerns_volumes or bool(_new_moves(cluster, consequences, known))
 
 
-def overwrite_findings(facts: Cluster, steps: Iterable[Step], known: Collection[HaMove] = ()) -> tuple[Finding, ...]:
+def overwrite_findings(cluster: Cluster, steps: Iterable[Step], known: Collection[HaMove] = ()) -> tuple[Finding, ...]:
     """Return a finding for each guest whose data *steps* endanger, apart from the *known* migrations."""
     consequences = _consequences_of(steps)
-    found = [*_exposure_findings(facts, consequences), *_deletion_findings(facts, consequences)]
-    for move in _new_moves(facts, consequences, known):
-        if data := unsalvaged.data_at_stake(facts, move.vmid, move.node):
+    found = [*_exposure_findings(cluster, consequences), *_deletion_findings(cluster, consequences)]
+    for move in _new_moves(cluster, consequences, known):
+        if data := unsalvaged.data_at_stake(cluster, move.vmid, move.node):
             found.append(data.finding(f"{data.description}; {_describe(move)} there and overwrite that data"))
-        if disks := unconfigured_disk_finding(facts, move.vmid, move.node):
+        if disks := unconfigured_disk_finding(cluster, move.vmid, move.node):
             found.append(replace(disks, message=f"{_describe(move)}; {disks.message}"))
     return tuple({(finding.code, finding.subject): finding for finding in reversed(found)}.values())[::-1]
 
@@ -61,20 +61,20 @@ def _consequences_of(steps: Iterable[Step]) -> list[Consequences]:
     return [part for part, _ in groupby(step.consequences for step in actions_in(steps) if step.consequences)]
 
 
-def _new_moves(facts: Cluster, consequences: Sequence[Consequences], known: Collection[HaMove]) -> list[HaMove]:
+def _new_moves(cluster: Cluster, consequences: Sequence[Consequences], known: Collection[HaMove]) -> list[HaMove]:
     """Return the migrations that become possible or due at some point of *consequences*, the due ones first."""
     if not consequences:
         return []
-    ha = facts.ha
+    ha = cluster.ha
     moves = {HaMove(vmid, node, MoveCause.COMMAND, True) for part in consequences for vmid, node in part.migrates}
     if ha.resources.is_read:
         before = {(move.vmid, move.node, move.is_due) for move in (*possible_moves(ha), *known)}
-        later = (move for model in _models(facts, ha, consequences) for move in possible_moves(model))
+        later = (move for model in _models(cluster, ha, consequences) for move in possible_moves(model))
         moves.update(move for move in later if (move.vmid, move.node, move.is_due) not in before)
     return sorted(moves, key=lambda move: (not move.is_due, move.vmid, move.node, move.cause.name))
 
 
-def _models(facts: Cluster, ha: HaModel, consequences: Sequence[Consequences]) -> Iterator[HaModel]:
+def _models(cluster: Cluster, ha: HaModel, consequences: Sequence[Consequences]) -> Iterator[HaModel]:
     """Yield the HA model after each change. Consecutive changes of single guests count as one, to save time."""
     pending: list[Consequences] = []
 
@@ -91,17 +91,17 @@ def _models(facts: Cluster, ha: HaModel, consequences: Sequence[Consequences]) -
         if pending:
             yield (ha := apply_pending(ha))
         pending.append(part)
-        yield (ha := apply_pending(part.changes_ha(facts, ha)))
+        yield (ha := apply_pending(part.changes_ha(cluster, ha)))
     if pending:
         yield apply_pending(ha)
 
 
-def _exposure_findings(facts: Cluster, consequences: Sequence[Consequences]) -> Iterator[Finding]:
+def _exposure_findings(cluster: Cluster, consequences: Sequence[Consequences]) -> Iterator[Finding]:
     """Yield a finding for each exposed guest that an enabled job or a migration would replicate to that node."""
     exposed = [place for part in consequences for place in part.exposes]
     if not exposed:
         return
-    view, moves = facts.replication, moves_when_armed(facts.ha)
+    view, moves = cluster.replication, moves_when_armed(cluster.ha)
     for vmid, node in exposed:
         job = unsalvaged.job_to(view, vmid, node)
         move = next((move for move in moves if (move.vmid, move.node) == (vmid, node)), None)
@@ -117,12 +117,12 @@ def _exposure_findings(facts: Cluster, consequences: Sequence[Consequences]) -> 
         yield UNREPLICATED_DATA.finding(str(vmid), message, node=node)
 
 
-def _deletion_findings(facts: Cluster, consequences: Sequence[Consequences]) -> Iterator[Finding]:
+def _deletion_findings(cluster: Cluster, consequences: Sequence[Consequences]) -> Iterator[Finding]:
     """Yield a finding for each replica that is to be deleted although it is more than a copy."""
     for job_id in (job_id for part in consequences for job_id in part.deletes_replicas):
-        view = facts.replication
+        view = cluster.replication
         job = view.jobs_by_id.get(job_id)
-        if job and (data := unsalvaged.data_at_stake(facts, job.guest, effective_target(view, job))):
+        if job and (data := unsalvaged.data_at_stake(cluster, job.guest, effective_target(view, job))):
             yield data.finding(f"{data.description}; the removal of replication job {job_id} would delete that data")
 
 
@@ -143,20 +143,20 @@ class DataGuard:
         steps = [step for step in actions_in(steps) if step.consequences]
         if not steps:
             return {}
-        facts = observe(frozenset({HA}))
-        if needs_volumes(facts, steps, self.known) or not facts.ha.resources.is_read:
-            facts = observe(READS)
-        if not facts.ha.resources.is_read:
+        cluster = observe(frozenset({HA}))
+        if needs_volumes(cluster, steps, self.known) or not cluster.ha.resources.is_read:
+            cluster = observe(READS)
+        if not cluster.ha.resources.is_read:
             return dict.fromkeys((step.id for step in steps), HA_UNREAD)
-        together = self.findings(facts, steps)
+        together = self.findings(cluster, steps)
         if not together:
             return {}
-        alone = {step.id: found[0] for step in steps if (found := self.findings(facts, (step,)))}
+        alone = {step.id: found[0] for step in steps if (found := self.findings(cluster, (step,)))}
         refused = alone or dict.fromkeys((step.id for step in steps), together[0])
         return {name: f"{finding.message} ({finding.code})" for name, finding in refused.items()}
 
-    def findings(self, facts: Cluster, steps: Iterable[Step]) -> list[Finding]:
+    def findings(self, cluster: Cluster, steps: Iterable[Step]) -> list[Finding]:
         """Return the findings of *steps* that the operator has not accepted."""
         accepted = {(risk.code, risk.subject) for risk in self.accepted}
-        found = overwrite_findings(facts, steps, self.known)
+        found = overwrite_findings(cluster, steps, self.known)
         return [finding for finding in found if (finding.code, finding.subject) not in accepted]

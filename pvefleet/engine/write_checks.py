@@ -20,17 +20,17 @@ from pvefleet.model.nodes.thin_pools import stopped_pools
 from pvefleet.model.nodes.write_failures import database_error_findings
 
 
-def write_faults(facts: Cluster) -> tuple[Finding, ...]:
+def write_faults(cluster: Cluster) -> tuple[Finding, ...]:
     """Return a finding for each pmxcfs and each thin pool of the cluster that stops writes."""
     findings: list[Finding] = []
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         findings += database_error_findings(node)
         findings += (fault.finding() for fault in stopped_pools(node))
     return tuple(findings)
 
 
 def rejected_writes(
-    facts: Cluster,
+    cluster: Cluster,
     procedure: Procedure[Any],
     premise: Any,
     lanes: Sequence[Lane],
@@ -47,11 +47,11 @@ def rejected_writes(
     writers = set(acting_nodes(step for step in steps if every_step_writes or step.targets))
     writers.update(move.target for move in moves)
     writers.update(node for step in steps if step.consequences for _, node in step.consequences.migrates)
-    nodes = (node for node in facts.responding_nodes if node.name in writers)
+    nodes = (node for node in cluster.responding_nodes if node.name in writers)
     return tuple(finding for node in nodes for finding in database_error_findings(node))
 
 
-def fix_for_rejected_writes(facts: Cluster) -> Fix:
+def fix_for_rejected_writes(cluster: Cluster) -> Fix:
     """Return the fix of the first pmxcfs that rejects writes, for a refusal that has no advice of its own."""
-    finding = next((finding for node in facts.responding_nodes for finding in database_error_findings(node)), None)
+    finding = next((finding for node in cluster.responding_nodes for finding in database_error_findings(node)), None)
     return next_steps(finding.advice, finding.code) if finding else ()

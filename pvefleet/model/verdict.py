@@ -74,7 +74,7 @@ Check = Callable[[Cluster], Verdict]
 class CheckWrapper(Protocol):
     """A check that evaluates other *checks*, and may pass although they fail."""
 
-    def __call__(self, facts: Cluster, /, *, checks: tuple[Check, ...]) -> Verdict: ...
+    def __call__(self, cluster: Cluster, /, *, checks: tuple[Check, ...]) -> Verdict: ...
 
 
 def unmet(why: str) -> Verdict:
@@ -92,19 +92,19 @@ def blocked(why: str, blocker: Blocker | None = None) -> Verdict:
     return Verdict(False, why, final=True, needs_second_poll=True, blocker=blocker or Blocker())
 
 
-def evaluate(check: Check, facts: Cluster) -> Verdict:
+def evaluate(check: Check, cluster: Cluster) -> Verdict:
     """Return the verdict of *check*. A check that needs an unread source is not met."""
     try:
-        return check(facts)
+        return check(cluster)
     except Unread as error:
-        return unmet(facts.explain(error))
+        return unmet(cluster.explain(error))
 
 
-def first_unmet(checks: tuple[Check, ...], facts: Cluster) -> Verdict:
+def first_unmet(checks: tuple[Check, ...], cluster: Cluster) -> Verdict:
     """Evaluate *checks* in order. Return the first final failure, else the first failure, else :data:`MET`."""
     first = MET
     for check in checks:
-        verdict = evaluate(check, facts)
+        verdict = evaluate(check, cluster)
         if not verdict.met and (verdict.final or first.met):
             first = verdict
         if first.final:
@@ -112,11 +112,11 @@ def first_unmet(checks: tuple[Check, ...], facts: Cluster) -> Verdict:
     return first
 
 
-def is_blocked(_facts: Cluster, *, reason: str) -> Verdict:
+def is_blocked(_cluster: Cluster, *, reason: str) -> Verdict:
     """Fail permanently, for a guest that the plan had to skip. The run continues, but does not report success."""
     return failed_permanently(reason)
 
 
-def check_cluster_nodes(facts: Cluster, *, check: Check) -> Verdict:
+def check_cluster_nodes(cluster: Cluster, *, check: Check) -> Verdict:
     """Run *check* on only the nodes that belong to the cluster."""
-    return check(restrict_to_nodelist(facts))
+    return check(restrict_to_nodelist(cluster))

@@ -53,22 +53,22 @@ def other_node_names(fleet: Fleet, entry: NodeEntry) -> frozenset[str]:
     return frozenset(other.pve_name for other in entries if other.name != entry.name)
 
 
-def cut_power(fleet: Fleet, entry: NodeEntry, bmc: Bmc, facts: Cluster) -> PowerCut:
+def cut_power(fleet: Fleet, entry: NodeEntry, bmc: Bmc, cluster: Cluster) -> PowerCut:
     """Power a node off, verify that, and log both on its peers. The caller has obtained the operator's consent."""
-    log_power_action(fleet, facts, entry.name, f"powering off {entry.pve_name} through its BMC")
+    log_power_action(fleet, cluster, entry.name, f"powering off {entry.pve_name} through its BMC")
     result = power_off(bmc, clock=fleet.environment.monotonic, pause=fleet.environment.pause)
-    log_power_action(fleet, facts, entry.name, f"powering off {entry.pve_name}: {result.outcome.value}")
+    log_power_action(fleet, cluster, entry.name, f"powering off {entry.pve_name}: {result.outcome.value}")
     return result
 
 
-def log_power_action(fleet: Fleet, facts: Cluster, node: str, text: str) -> None:
+def log_power_action(fleet: Fleet, cluster: Cluster, node: str, text: str) -> None:
     """Log *text* on every responding node except *node*, or on this host if there is no such node.
 
     A failure to log is ignored.
     """
     operator = f"{fleet.environment.user()}@{fleet.environment.hostname()}"
     argv = ("logger", "-t", "pvefleet", "--", f"{text} (node.power, {operator})")
-    peers = {peer.name for peer in facts.responding_nodes} - {node}
+    peers = {peer.name for peer in cluster.responding_nodes} - {node}
 
     def log(other: Node) -> None:
         other.run(argv, timeout=_LOG_TIMEOUT)

@@ -35,16 +35,16 @@ def node_evidence(fleet: Fleet, *, confirm: str, reason: str) -> EvidenceReport:
     statements = {entry.name: OperatorStatement(confirm, reason)} if confirm else {}
     monitor = LivenessMonitor(fleet, every=QUERY_TIMEOUT)
     monitor.begin([entry])
-    facts, minimum = fleet.facts(HA, EVIDENCE), required_level(fleet, entry)
-    found = gather_evidence(fleet, [entry.name], statements_by_node=statements, facts=facts, monitor=monitor)[
+    cluster, minimum = fleet.facts(HA, EVIDENCE), required_level(fleet, entry)
+    found = gather_evidence(fleet, [entry.name], statements_by_node=statements, facts=cluster, monitor=monitor)[
         entry.name
     ]
     monitor.stop()
     proof = evaluate_evidence(found, minimum)
     if proof.alive:
-        revoke_statements(fleet, facts, [entry.name], on_nodes=False)
+        revoke_statements(fleet, cluster, [entry.name], on_nodes=False)
     elif not confirm and any(map(needs_only_statement, proof.findings)):
-        for earlier in read_standing_statements(fleet, facts, [entry.name]).values():
+        for earlier in read_standing_statements(fleet, cluster, [entry.name]).values():
             how = f"{earlier.how}; {span(earlier.age)} ago, for run {earlier.run}"
             proof = evaluate_evidence(
                 replace(found, statement=OperatorStatement(off_statement(entry.name), how)), minimum

@@ -102,19 +102,19 @@ class LivenessMonitor:
             self._start_probes(map(probe_targets, entries), others[: self._fleet.policy.parallel])
         self._wake(entries)
 
-    def seconds_until_ready(self, entries: Sequence[NodeEntry], facts: Cluster) -> float:
+    def seconds_until_ready(self, entries: Sequence[NodeEntry], cluster: Cluster) -> float:
         """Return the seconds until every vantage point can have finished one round.
 
         Arguments as for :meth:`observations`.
         """
         from pvefleet.cli.evidence.probe import PROBE_TIMEOUT
 
-        self._update_targets(entries, facts)
+        self._update_targets(entries, cluster)
         return max((watch.seconds_until_result(PROBE_TIMEOUT) for watch in self._probes.values()), default=0.0)
 
-    def observations(self, entries: Sequence[NodeEntry], facts: Cluster) -> dict[str, Observations]:
+    def observations(self, entries: Sequence[NodeEntry], cluster: Cluster) -> dict[str, Observations]:
         """Return what is known about *entries*, by name. Wait for a new round if there is no current one."""
-        self._update_targets(entries, facts)
+        self._update_targets(entries, cluster)
         now = self._clock()
         probe_results = {name: partial(watch.latest, since=now - self._every) for name, watch in self._probes.items()}
         bmcs = {entry.name: self._bmcs[entry.name] for entry in entries if entry.name in self._bmcs}
@@ -166,11 +166,11 @@ class LivenessMonitor:
             }
             return Observations(first, tuple(memory.signs), tuple(dict.fromkeys((*memory.on[:1], *power))))
 
-    def _update_targets(self, entries: Sequence[NodeEntry], facts: Cluster) -> None:
+    def _update_targets(self, entries: Sequence[NodeEntry], cluster: Cluster) -> None:
         """Probe *entries* at the addresses that the cluster knows, from every responding node."""
-        responding = {node.name for node in facts.responding_nodes}
+        responding = {node.name for node in cluster.responding_nodes}
         self._start_probes(
-            (probe_targets(entry, facts) for entry in entries),
+            (probe_targets(entry, cluster) for entry in entries),
             [node for node in self._fleet.nodes if node.name in responding],
         )
         self._wake(entries)

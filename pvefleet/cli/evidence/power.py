@@ -116,9 +116,9 @@ class PowerReport:
         return ExitCode.NOT_UNDERSTOOD if unread else ExitCode.OK
 
 
-def quorate_viewers(facts: Cluster, entry: NodeEntry) -> tuple[str, ...]:
+def quorate_viewers(cluster: Cluster, entry: NodeEntry) -> tuple[str, ...]:
     """Return the quorate nodes that count *entry* as a member, which may include *entry* itself."""
-    members = facts.membership
+    members = cluster.membership
     peer = members.by_name(entry.name)
     return tuple(
         viewer
@@ -128,16 +128,16 @@ def quorate_viewers(facts: Cluster, entry: NodeEntry) -> tuple[str, ...]:
     )
 
 
-def guests_of(facts: Cluster, entry: NodeEntry) -> tuple[str, ...]:
+def guests_of(cluster: Cluster, entry: NodeEntry) -> tuple[str, ...]:
     """Return the guests that the cluster's guest list assigns to *entry*."""
-    return tuple(f"{vmid} ({kind})" for vmid, kind in facts.reported_on(entry.name).items())
+    return tuple(f"{vmid} ({kind})" for vmid, kind in cluster.reported_on(entry.name).items())
 
 
-def quorum_loss_reason(facts: Cluster, entry: NodeEntry) -> str:
+def quorum_loss_reason(cluster: Cluster, entry: NodeEntry) -> str:
     """Return why the other nodes would lose quorum without *entry*. Empty if they keep it or have none now."""
-    if not quorate_viewers(facts, entry):
+    if not quorate_viewers(cluster, entry):
         return ""
-    verdict = votes.keeps_quorum_without(facts, node=entry.name)
+    verdict = votes.keeps_quorum_without(cluster, node=entry.name)
     return "" if verdict.met else verdict.why
 
 

@@ -30,47 +30,47 @@ journal={BASE}/runs/$1/journal
 """
 
 
-def journal_statements(fleet: Fleet, facts: Cluster, run: str, statements: Mapping[str, str]) -> None:
-    """Add the operator's *statements*, by node, to the journal of *run*, which was planned from *facts*."""
-    if entry := rules.statement_entry(facts, statements, fleet.environment.timestamp()):
-        _append_on_nodes(fleet, facts, run, entry)
+def journal_statements(fleet: Fleet, cluster: Cluster, run: str, statements: Mapping[str, str]) -> None:
+    """Add the operator's *statements*, by node, to the journal of *run*, which was planned from *cluster*."""
+    if entry := rules.statement_entry(cluster, statements, fleet.environment.timestamp()):
+        _append_on_nodes(fleet, cluster, run, entry)
 
 
-def read_standing_statements(fleet: Fleet, facts: Cluster, nodes: Sequence[str]) -> dict[str, StandingStatement]:
-    """Return the statements about *nodes* that still stand. *facts* need the EVIDENCE section."""
-    runs = _read_runs(fleet, facts) if nodes else ()
-    return {node: statement for node in nodes if (statement := rules.standing_statement(facts, runs, node))}
+def read_standing_statements(fleet: Fleet, cluster: Cluster, nodes: Sequence[str]) -> dict[str, StandingStatement]:
+    """Return the statements about *nodes* that still stand. The facts need the EVIDENCE section."""
+    runs = _read_runs(fleet, cluster) if nodes else ()
+    return {node: statement for node in nodes if (statement := rules.standing_statement(cluster, runs, node))}
 
 
-def revoke_statements(fleet: Fleet, facts: Cluster, nodes: Collection[str], *, on_nodes: bool) -> None:
+def revoke_statements(fleet: Fleet, cluster: Cluster, nodes: Collection[str], *, on_nodes: bool) -> None:
     """Revoke the statements about *nodes*, which show a sign of life, for when they are silent again.
 
     A command that must change nothing does so only on this workstation. Any other also does so *on_nodes*.
     """
-    for run in _read_runs(fleet, facts, with_revoked=True):
+    for run in _read_runs(fleet, cluster, with_revoked=True):
         if any(statement.node in nodes for statement in rules.journaled_statements(run)):
             with suppress(OSError):
                 marker = _revocation_marker(fleet, run)
                 marker.parent.mkdir(parents=True, exist_ok=True)
                 marker.touch()
             if on_nodes:
-                _append_on_nodes(fleet, facts, run.header.id, rules.revocation_entry(fleet.environment.timestamp()))
+                _append_on_nodes(fleet, cluster, run.header.id, rules.revocation_entry(fleet.environment.timestamp()))
 
 
 def _revocation_marker(fleet: Fleet, run: KnownRun) -> Path:
     return fleet.environment.state_directory() / "revoked-statements" / run.header.id
 
 
-def _responding_nodes(fleet: Fleet, facts: Cluster) -> list[Node]:
-    return [node for node in fleet.nodes if facts.responding_node(node.name)]
+def _responding_nodes(fleet: Fleet, cluster: Cluster) -> list[Node]:
+    return [node for node in fleet.nodes if cluster.responding_node(node.name)]
 
 
-def _read_runs(fleet: Fleet, facts: Cluster, *, with_revoked: bool = False) -> list[KnownRun]:
+def _read_runs(fleet: Fleet, cluster: Cluster, *, with_revoked: bool = False) -> list[KnownRun]:
     """Read the journals without waiting for the unresponsive nodes."""
     context = RunContext(
         cluster=fleet.cluster,
-        nodes={node.name: node for node in _responding_nodes(fleet, facts)},
-        observe=lambda _reads: facts,
+        nodes={node.name: node for node in _responding_nodes(fleet, cluster)},
+        observe=lambda _reads: cluster,
         on_nodes=lambda work, nodes, seconds: fleet.fan_out(work, nodes=nodes, seconds=seconds),
         time=fleet.environment,
         runs_dir=fleet.environment.state_directory() / "runs",
@@ -81,8 +81,8 @@ def _read_runs(fleet: Fleet, facts: Cluster, *, with_revoked: bool = False) -> l
     return [run for run in runs if with_revoked or not _revocation_marker(fleet, run).exists()]
 
 
-def _append_on_nodes(fleet: Fleet, facts: Cluster, run: str, entry: Entry) -> None:
+def _append_on_nodes(fleet: Fleet, cluster: Cluster, run: str, entry: Entry) -> None:
     def append(node: Node) -> CommandResult:
         return run_script(node, _APPEND, run, entry.line, timeout=_WRITE_TIMEOUT)
 
-    fleet.fan_out(append, nodes=_responding_nodes(fleet, facts), seconds=_WRITE_TIMEOUT)
+    fleet.fan_out(append, nodes=_responding_nodes(fleet, cluster), seconds=_WRITE_TIMEOUT)

@@ -102,15 +102,15 @@ def _check_cluster(fleet: Fleet, problems: list[str]) -> _Check:
         problems.append(f"the waivers were ignored: {error.message}")
     # Listing every storage is too expensive for a check that runs every few minutes.
     sections = (*checked_sections() - {GUEST_VOLUMES}, CACHED_BACKUP_LIST)
-    facts = fleet.facts(*sections)
+    cluster = fleet.facts(*sections)
     needs = (
-        need for need in (SALVAGE_DATA, CONFIRM_OWED_GUEST, FIND_OLD_VOLUMES) if need.occurs and need.occurs(facts)
+        need for need in (SALVAGE_DATA, CONFIRM_OWED_GUEST, FIND_OLD_VOLUMES) if need.occurs and need.occurs(cluster)
     )
     if further := [section for need in needs for section in need.sections]:
-        facts = fleet.facts(*sections, *further)
+        cluster = fleet.facts(*sections, *further)
     policy = fleet.policy
-    report = check_report(facts, waivers=waivers, rpo_seconds=policy.rpo_seconds, objectives=policy.guest_objectives)
-    return _Check(fleet, facts, report, began)
+    report = check_report(cluster, waivers=waivers, rpo_seconds=policy.rpo_seconds, objectives=policy.guest_objectives)
+    return _Check(fleet, cluster, report, began)
 
 
 def _decide_and_share(check: _Check) -> Decision | None:

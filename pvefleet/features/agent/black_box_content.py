@@ -32,12 +32,12 @@ SECTIONS = (
 """The recorded sections. Those that activate storages, search system logs or start Proxmox VE's Perl are excluded."""
 
 
-def black_box_nodes(facts: Cluster) -> tuple[str, ...]:
+def black_box_nodes(cluster: Cluster) -> tuple[str, ...]:
     """Return the nodes that have the agent and keep a black box of this cluster."""
     return tuple(
         node.name
-        for node in facts.responding_nodes
-        if node.agent and not is_in_another_cluster(node.fingerprint, facts.fingerprint)
+        for node in cluster.responding_nodes
+        if node.agent and not is_in_another_cluster(node.fingerprint, cluster.fingerprint)
     )
 
 
@@ -47,18 +47,20 @@ def writing_order(nodes: Sequence[str], writer: str) -> dict[str, int]:
     return {name: (index - first) % len(nodes) for index, name in enumerate(nodes)}
 
 
-def absent_nodes_ahead(facts: Cluster) -> list[int]:
+def absent_nodes_ahead(cluster: Cluster) -> list[int]:
     """Return the node IDs below that of every node that responded or is a member. They go first when they return."""
-    members = facts.membership
-    absent = takewhile(lambda peer: not (facts.responding_node(peer.name) or members.seen_by(peer.name)), members.peers)
+    members = cluster.membership
+    absent = takewhile(
+        lambda peer: not (cluster.responding_node(peer.name) or members.seen_by(peer.name)), members.peers
+    )
     return [peer.nodeid for peer in absent]
 
 
-def node_summaries(facts: Cluster) -> Iterator[LastSeen]:
+def node_summaries(cluster: Cluster) -> Iterator[LastSeen]:
     """Yield a summary of each node whose guests were all read. For other nodes, the black box keeps the old summary."""
     # A test guest must not be started again after a failure.
-    test_guests = {guest.vmid for guest in facts.guests if is_test_guest(guest)}
-    for node in facts.responding_nodes:
+    test_guests = {guest.vmid for guest in cluster.guests if is_test_guest(guest)}
+    for node in cluster.responding_nodes:
         local_guests, machine = node.local_guests.or_none, node.machine.or_none
         replicas = _replicas(node)
         if local_guests is None or machine is None or replicas is None:

@@ -47,11 +47,11 @@ except (OSError, ValueError) as error:
 
 def record_black_boxes(fleet: Fleet) -> AgentReport:
     """Poll the cluster and send the recording to the nodes that keep a black box. Each also records its changes."""
-    raw, facts, polled_fleet = _poll(fleet)
-    if not facts.responding_nodes and (error := facts.nodes[0].error):
+    raw, cluster, polled_fleet = _poll(fleet)
+    if not cluster.responding_nodes and (error := cluster.nodes[0].error):
         raise error
-    keepers = black_box_content.black_box_nodes(facts)
-    unread = _nodes_with_unknown_agent(facts)
+    keepers = black_box_content.black_box_nodes(cluster)
+    unread = _nodes_with_unknown_agent(cluster)
     if not keepers and unread:
         message = f"no black box was written: {', '.join(unread)} could not be read ({next(iter(unread.values()))})"
         raise Refused(message, hint=pvefleet_step("check the nodes", TaskCall("cluster.nodes")))
@@ -61,12 +61,12 @@ def record_black_boxes(fleet: Fleet) -> AgentReport:
             hint=pvefleet_step("install it", TaskCall("node.install")),
         )
     packed = recording.as_zip(raw, rpo_seconds=fleet.policy.rpo_seconds)
-    summaries = {summary.node: summary.line for summary in black_box_content.node_summaries(facts)}
-    is_healthy = _is_healthy(polled_fleet, facts)
+    summaries = {summary.node: summary.line for summary in black_box_content.node_summaries(cluster)}
+    is_healthy = _is_healthy(polled_fleet, cluster)
     metadata = {"sha256": hashlib.sha256(packed).hexdigest(), "last_seen": summaries, "is_healthy": is_healthy}
-    shared_files = _contacts(fleet, facts)
+    shared_files = _contacts(fleet, cluster)
     turns = black_box_content.writing_order(keepers, fleet.origin_node)
-    unreached = " ".join(map(str, black_box_content.absent_nodes_ahead(facts)))
+    unreached = " ".join(map(str, black_box_content.absent_nodes_ahead(cluster)))
     argv = ("python3", "-ISB", "-c", python_program(black_box_on_node.__name__, _CALL), FOLDER)
     scan_argv = ("python3", "-ISB", "-c", python_program(PROGRAM_MODULE, _SCAN_CALL), "healthy" if is_healthy else "")
 
@@ -82,13 +82,13 @@ def record_black_boxes(fleet: Fleet) -> AgentReport:
         if (result := node.run(scan_argv, timeout=_SECONDS)).exit:
             reason = f"the black box was written, but not the record of changes: {failure_reason(result)}"
             return AgentRow(node.name, AgentState.FAILED, reason)
-        note = f"recorded the guests of {len(summaries)} of {len(facts.nodes)} nodes ({size(len(packed))})"
+        note = f"recorded the guests of {len(summaries)} of {len(cluster.nodes)} nodes ({size(len(packed))})"
         return AgentRow(node.name, AgentState.DONE, note)
 
     rows = run_on_nodes(fleet, keepers, hand_over, 2 * _SECONDS)
     rows += tuple(
         AgentRow(node.name, AgentState.FAILED, f"the node could not be read: {unread[node.name]}")
-        for node in facts.responding_nodes
+        for node in cluster.responding_nodes
         if node.name in unread
     )
     return AgentReport(fleet.cluster, "write the black boxes", rows)
@@ -100,13 +100,13 @@ def _poll(fleet: Fleet) -> tuple[RawFacts, Cluster, Fleet]:
     Virtual nodes on one host slow each other down, and their own load figures need not show that. The returned fleet
     has the limit for further polls.
     """
-    raw, facts = fleet.poll(*black_box_content.SECTIONS)
-    lookups = ((node, node.agent_lookup) for node in facts.responding_nodes if node.agent_lookup)
+    raw, cluster = fleet.poll(*black_box_content.SECTIONS)
+    lookups = ((node, node.agent_lookup) for node in cluster.responding_nodes if node.agent_lookup)
     if any(seen.kind is ProblemKind.TIMED_OUT and not is_unread_due_to_load(node, seen) for node, seen in lookups):
         policy = replace(fleet.policy, parallel=min(fleet.policy.parallel, _RETRY_PARALLEL))
         fleet = replace(fleet, policy=policy)
-        raw, facts = fleet.poll(*black_box_content.SECTIONS)
-    return raw, facts, fleet
+        raw, cluster = fleet.poll(*black_box_content.SECTIONS)
+    return raw, cluster, fleet
 
 
 def _is_healthy(fleet: Fleet, recorded: Cluster) -> bool:
@@ -116,10 +116,10 @@ def _is_healthy(fleet: Fleet, recorded: Cluster) -> bool:
     return problems.is_healthy(fleet.facts(*STATUS_SECTIONS), rpo_seconds=fleet.policy.rpo_seconds)
 
 
-def _nodes_with_unknown_agent(facts: Cluster) -> dict[str, str]:
+def _nodes_with_unknown_agent(cluster: Cluster) -> dict[str, str]:
     """Return the nodes for which it is unknown whether they have the agent, each with the reason."""
     reasons = {}
-    for node in facts.nodes:
+    for node in cluster.nodes:
         if node.error:
             reasons[node.name] = node.error.message
         elif node.agent_lookup and node.agent_lookup.problem:

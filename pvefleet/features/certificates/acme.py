@@ -70,12 +70,12 @@ class AcmeNode:
     node: str
 
 
-def _choose_node(facts: Cluster) -> AcmeNode:
+def _choose_node(cluster: Cluster) -> AcmeNode:
     """Return the first node that can write /etc/pve and whose ACME files were read."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         if (
-            cluster_health.is_pmxcfs_writable(facts, node=node.name).met
-            and acme.acme_config(facts, node.name) is not None
+            cluster_health.is_pmxcfs_writable(cluster, node=node.name).met
+            and acme.acme_config(cluster, node.name) is not None
         ):
             return AcmeNode(node.name)
     raise Refused("no node has a writable /etc/pve and a readable ACME configuration")
@@ -107,10 +107,10 @@ class RegisterAcmeAccount(Procedure[AcmeNode]):
     def secrets(self) -> Secrets:
         return {_EAB: self.eab} if self.eab else {}
 
-    def premise(self, facts: Cluster) -> AcmeNode:
+    def premise(self, cluster: Cluster) -> AcmeNode:
         """Choose the node that registers the account. Refuse if the account name is taken."""
-        chosen = _choose_node(facts)
-        config = acme.acme_config(facts, chosen.node)
+        chosen = _choose_node(cluster)
+        config = acme.acme_config(cluster, chosen.node)
         if config and self.account in config.accounts:
             raise Refused(f"ACME account {self.account} already exists (directory: {config.accounts[self.account]})")
         return chosen
@@ -164,10 +164,10 @@ class AddAcmePlugin(Procedure[AcmeNode]):
     def secrets(self) -> Secrets:
         return {_DATA: self.data}
 
-    def premise(self, facts: Cluster) -> AcmeNode:
+    def premise(self, cluster: Cluster) -> AcmeNode:
         """Choose the node that adds the plugin. Refuse if the plugin name is taken."""
-        chosen = _choose_node(facts)
-        if acme.has_plugin(facts, node=chosen.node, plugin=self.plugin).met:
+        chosen = _choose_node(cluster)
+        if acme.has_plugin(cluster, node=chosen.node, plugin=self.plugin).met:
             hint = suggest(TaskCall("cluster.acme-status"))
             raise Refused(f"ACME plugin {self.plugin} already exists", hint=hint)
         return chosen
@@ -238,22 +238,22 @@ class OrderCertificate(Procedure[OrderPremise]):
     def summary(self) -> str:
         return f"order an ACME certificate for {self.node}"
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Warn about a production order for domains that have never been validated."""
-        config = acme.acme_config(facts, self.node)
+        config = acme.acme_config(cluster, self.node)
         if config is not None:
             account, domains = self.account or config.account, self.domains or config.domains
-            yield from acme.untested_order_findings(facts, node=self.node, account=account, domains=domains)
+            yield from acme.untested_order_findings(cluster, node=self.node, account=account, domains=domains)
 
-    def premise(self, facts: Cluster) -> OrderPremise:
+    def premise(self, cluster: Cluster) -> OrderPremise:
         """Return the current settings and certificate. Refuse if no domain is given or configured."""
-        config = acme.acme_config(facts, self.node)
+        config = acme.acme_config(cluster, self.node)
         if config is None:
             raise Refused(f"the ACME settings of {self.node} could not be read")
         if not self.domains and not config.domains:
             message = f"no ACME domain is configured for {self.node}; pass --domain NAME or --domain NAME=PLUGIN"
             raise Refused(message, hint=suggest(TaskCall("--help cluster.acme-order")))
-        return OrderPremise(dict(config.settings), custom_certificate.current_fingerprint(facts, self.node))
+        return OrderPremise(dict(config.settings), custom_certificate.current_fingerprint(cluster, self.node))
 
     def lanes(self, premise: OrderPremise) -> Iterator[Lane]:
         """Yield one lane, which configures the node and then orders the certificate."""

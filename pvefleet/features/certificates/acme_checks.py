@@ -20,18 +20,18 @@ from pvefleet.model.verdict import MET, Verdict, unmet
 _LETS_ENCRYPT_ISSUER = "Let's Encrypt"
 
 
-def acme_report(facts: Cluster) -> AcmeReport:
+def acme_report(cluster: Cluster) -> AcmeReport:
     """Return the ACME accounts and plugins, each node's ACME configuration, and the problems that block an order."""
-    base = certificates_report(facts)
-    configs = [(node, node[ACME].value) for node in facts.responding_nodes if node[ACME].or_none]
+    base = certificates_report(cluster)
+    configs = [(node, node[ACME].value) for node in cluster.responding_nodes if node[ACME].or_none]
     # Accounts and plugins are the same on every member. A node that has yet to join has its own.
-    members = {node.name for node in without_unjoined_nodes(facts).nodes}
+    members = {node.name for node in without_unjoined_nodes(cluster).nodes}
     first = next((config for node, config in configs if node.name in members), AcmeFacts())
     custom = {row.node: row for row in base.certificates if row.path == CUSTOM_CERTIFICATE}
     findings = [finding for finding in base.findings if not finding.code.startswith("CRT")]
     findings += [finding for node, config in configs for finding in _findings(node, config)]
     return AcmeReport(
-        **common_fields(facts, findings),
+        **common_fields(cluster, findings),
         accounts=tuple(
             AccountRow(name, directory, directory == STAGING) for name, directory in sorted(first.accounts.items())
         ),
@@ -72,15 +72,15 @@ def missing_account_or_plugin(config: AcmeFacts, account: str, domains: Mapping[
 
 
 def untested_order_findings(
-    facts: Cluster, *, node: str, account: str, domains: Mapping[str, str]
+    cluster: Cluster, *, node: str, account: str, domains: Mapping[str, str]
 ) -> Iterator[Finding]:
     """Warn about a production order for domains that *node* has never validated.
 
-    *facts* must include the ACME and certificates sections.
+    The facts must include the ACME and certificates sections.
     """
     config, node_facts = (
-        acme_config(facts, node),
-        facts.find_node(node),
+        acme_config(cluster, node),
+        cluster.find_node(node),
     )
     if config is None or config.accounts.get(account) != PRODUCTION:
         return
@@ -97,23 +97,23 @@ def untested_order_findings(
         yield ACME_ORDER_UNTESTED.finding(node, message, account=staging_account, domains=options)
 
 
-def acme_config(facts: Cluster, node: str) -> AcmeFacts | None:
+def acme_config(cluster: Cluster, node: str) -> AcmeFacts | None:
     """Return the ACME configuration of *node*, or None if it was not read."""
-    observation = next((node_facts.get(ACME) for node_facts in facts.nodes if node_facts.name == node), None)
+    observation = next((node_facts.get(ACME) for node_facts in cluster.nodes if node_facts.name == node), None)
     return observation.or_none if observation else None
 
 
-def has_account(facts: Cluster, *, node: str, account: str, directory: str) -> Verdict:
+def has_account(cluster: Cluster, *, node: str, account: str, directory: str) -> Verdict:
     """Check that *account* exists for *directory*, according to the files on *node*."""
-    config = acme_config(facts, node)
+    config = acme_config(cluster, node)
     if config is None:
         return unmet(f"the ACME configuration could not be read on {node}")
     return MET if config.accounts.get(account) == directory else unmet(f"ACME account {account} does not exist yet")
 
 
-def has_plugin(facts: Cluster, *, node: str, plugin: str) -> Verdict:
+def has_plugin(cluster: Cluster, *, node: str, plugin: str) -> Verdict:
     """Check that *plugin* exists, according to the files on *node*."""
-    config = acme_config(facts, node)
+    config = acme_config(cluster, node)
     if config is None:
         return unmet(f"the ACME configuration could not be read on {node}")
     return (
@@ -123,17 +123,17 @@ def has_plugin(facts: Cluster, *, node: str, plugin: str) -> Verdict:
     )
 
 
-def plugin_is_absent(facts: Cluster, *, node: str, plugin: str) -> Verdict:
+def plugin_is_absent(cluster: Cluster, *, node: str, plugin: str) -> Verdict:
     """Check that *plugin* does not exist, according to the files on *node*."""
-    config = acme_config(facts, node)
+    config = acme_config(cluster, node)
     if config is None:
         return unmet(f"the ACME configuration could not be read on {node}")
     return unmet(f"ACME plugin {plugin} still exists") if any(entry.name == plugin for entry in config.plugins) else MET
 
 
-def has_acme_settings(facts: Cluster, *, node: str, settings: Mapping[str, str]) -> Verdict:
+def has_acme_settings(cluster: Cluster, *, node: str, settings: Mapping[str, str]) -> Verdict:
     """Check that the ACME settings of *node* are exactly *settings*."""
-    config = acme_config(facts, node)
+    config = acme_config(cluster, node)
     if config is None:
         return unmet(f"the ACME settings of {node} could not be read")
     if dict(config.settings) != dict(settings):
@@ -141,9 +141,9 @@ def has_acme_settings(facts: Cluster, *, node: str, settings: Mapping[str, str])
     return MET
 
 
-def can_order(facts: Cluster, *, node: str, account: str, domains: Mapping[str, str]) -> Verdict:
+def can_order(cluster: Cluster, *, node: str, account: str, domains: Mapping[str, str]) -> Verdict:
     """Check that the account and the plugins that the order needs exist."""
-    config = acme_config(facts, node)
+    config = acme_config(cluster, node)
     if config is None:
         return unmet(f"the ACME configuration could not be read on {node}")
     missing_part = missing_account_or_plugin(config, account, domains)

@@ -65,26 +65,29 @@ _AREAS = ("NOD", "PMX", "CLK", "OUT", CONF_FAILS_RESTART)
 """Code prefixes of the status findings that explain why a certificate was not read, or affect when it expires."""
 
 
-def certificates_report(facts: Cluster) -> CertificatesReport:
+def certificates_report(cluster: Cluster) -> CertificatesReport:
     """Return the report of all certificates that were read, with their findings."""
     rows = [
-        _row(node, found, file) for node, found in _nodes(facts) for file in found.files.or_else(()) if file.expires_at
+        _row(node, found, file)
+        for node, found in _nodes(cluster)
+        for file in found.files.or_else(())
+        if file.expires_at
     ]
-    status = [finding for finding in cluster_findings(facts, facts.membership) if finding.code.startswith(_AREAS)]
-    findings = [*status, *certificate_findings(facts)]
+    status = [finding for finding in cluster_findings(cluster, cluster.membership) if finding.code.startswith(_AREAS)]
+    findings = [*status, *certificate_findings(cluster)]
     return CertificatesReport(
-        **common_fields(facts, findings),
+        **common_fields(cluster, findings),
         authority=next((row for row in rows if row.path == CA_CERTIFICATE), None),
         certificates=tuple(row for row in rows if row.path != CA_CERTIFICATE),
-        api=tuple(ApiRow(node.name, _fingerprint(node)) for node in facts.nodes),
+        api=tuple(ApiRow(node.name, _fingerprint(node)) for node in cluster.nodes),
     )
 
 
-def certificate_findings(facts: Cluster) -> Iterator[Finding]:
-    """Yield the problems with the certificates in *facts*."""
-    yield from _ca_findings(facts)
-    yield from key_findings(facts)
-    for node, certificates in _nodes(facts):
+def certificate_findings(cluster: Cluster) -> Iterator[Finding]:
+    """Yield the problems with the certificates in *cluster*."""
+    yield from _ca_findings(cluster)
+    yield from key_findings(cluster)
+    for node, certificates in _nodes(cluster):
         # The usual fixes would be refused, or would silently replace an incomplete CA.
         ca_fix = RESTORE_CA if _ca_fault(certificates) else ()
         for certificate in certificates.files.or_else(()):
@@ -96,8 +99,8 @@ def certificate_findings(facts: Cluster) -> Iterator[Finding]:
         yield from node_health.unread_source_findings(node, (certificates.files,))
 
 
-def _nodes(facts: Cluster) -> Iterator[tuple[ClusterNode, CertificateFacts]]:
-    return ((node, node[CERTIFICATES]) for node in facts.responding_nodes if node.has(CERTIFICATES))
+def _nodes(cluster: Cluster) -> Iterator[tuple[ClusterNode, CertificateFacts]]:
+    return ((node, node[CERTIFICATES]) for node in cluster.responding_nodes if node.has(CERTIFICATES))
 
 
 def _ca_fault(certificates: CertificateFacts) -> str:
@@ -134,14 +137,14 @@ def _days_left(node: ClusterNode, ends: float) -> float:
     return (ends - (node.machine.value.clock if node.machine.or_none else 0.0)) / _DAY
 
 
-def _ca_findings(facts: Cluster) -> Iterator[Finding]:
+def _ca_findings(cluster: Cluster) -> Iterator[Finding]:
     """Report the expiry of the CA once for the cluster.
 
     Shortly before it, :func:`_expiry_findings` reports it per node too.
     """
     authorities = [
         (node, authority)
-        for node, found in _nodes(facts)
+        for node, found in _nodes(cluster)
         if (authority := found.file(CA_CERTIFICATE)) and node.machine.or_none
     ]
     if authorities:
@@ -150,7 +153,7 @@ def _ca_findings(facts: Cluster) -> Iterator[Finding]:
         )
         if days <= _CA_WARNING_DAYS:
             message = f"the cluster CA certificate {_expiry_text(days)}"
-            yield CA_EXPIRES_SOON.finding(facts.cluster or facts.here or "cluster", message, [subject])
+            yield CA_EXPIRES_SOON.finding(cluster.name or cluster.here or "cluster", message, [subject])
 
 
 def warning_days(path: str) -> int:
@@ -215,27 +218,27 @@ def _expiry_text(days: float) -> str:
     return f"expires in {count(floor(days), 'day')}" if days >= 0 else f"expired {count(floor(-days), 'day')} ago"
 
 
-def certificate_fingerprint(facts: Cluster, node: str, path: str) -> str | None:
+def certificate_fingerprint(cluster: Cluster, node: str, path: str) -> str | None:
     """Return the fingerprint of the certificate at *path* on *node*: "" if it is missing, None if it was not read."""
-    certificates = _certificates_of(facts, node)
+    certificates = _certificates_of(cluster, node)
     if certificates is None or not certificates.files.is_read:
         return None
     certificate = certificates.file(path)
     return certificate.fingerprint if certificate else ""
 
 
-def require_fingerprint(facts: Cluster, node: str, path: str) -> str:
+def require_fingerprint(cluster: Cluster, node: str, path: str) -> str:
     """Return the fingerprint of a certificate, or "" if it is missing. Refuse with the cause if it was not read."""
-    if (fingerprint := certificate_fingerprint(facts, node, path)) is not None:
+    if (fingerprint := certificate_fingerprint(cluster, node, path)) is not None:
         return fingerprint
-    certificates = _certificates_of(facts, node)
+    certificates = _certificates_of(cluster, node)
     cause = certificates.files.problem.message if certificates and certificates.files.problem else "no response"
     raise Refused(f"the certificates of {node} could not be read: {cause}")
 
 
-def ca_can_sign(facts: Cluster, *, node: str) -> Verdict:
+def ca_can_sign(cluster: Cluster, *, node: str) -> Verdict:
     """Check that the cluster CA has its key and is valid for long enough to sign certificates."""
-    certificates = _certificates_of(facts, node)
+    certificates = _certificates_of(cluster, node)
     if certificates and (fault := _ca_fault(certificates)):
         return unmet(
             f"the cluster CA cannot sign certificates: {fault}; "
@@ -244,7 +247,7 @@ def ca_can_sign(facts: Cluster, *, node: str) -> Verdict:
     if certificates and certificates.keys and certificates.keys.problem:
         return unmet(f"{CA_KEY} could not be read on {node}")
     authority = certificates.file(CA_CERTIFICATE) if certificates else None
-    machine = next((node_facts.machine.or_none for node_facts in facts.nodes if node_facts.name == node), None)
+    machine = next((node_facts.machine.or_none for node_facts in cluster.nodes if node_facts.name == node), None)
     if authority is None or authority.expires_at is None or machine is None:
         return unmet(f"{CA_CERTIFICATE} could not be read on {node}")
     if authority.expires_at - machine.clock < _SIGNING_DAYS * _DAY:
@@ -255,17 +258,17 @@ def ca_can_sign(facts: Cluster, *, node: str) -> Verdict:
     return MET
 
 
-def certificate_was_replaced(facts: Cluster, *, node: str, path: str, since: str) -> Verdict:
+def certificate_was_replaced(cluster: Cluster, *, node: str, path: str, since: str) -> Verdict:
     """Check that the certificate at *path* on *node* exists and no longer has the fingerprint *since*."""
-    current = certificate_fingerprint(facts, node, path)
+    current = certificate_fingerprint(cluster, node, path)
     if not current:
         return unmet(f"{path} on {node} {'could not be read' if current is None else 'is missing'}")
     return unmet(f"{path} on {node} is still the old certificate") if current == since else MET
 
 
-def has_custom_certificate(facts: Cluster, *, node: str, wanted: str) -> Verdict:
+def has_custom_certificate(cluster: Cluster, *, node: str, wanted: str) -> Verdict:
     """Check that the custom certificate of *node* has the fingerprint *wanted*, or is absent if *wanted* is empty."""
-    current = certificate_fingerprint(facts, node, CUSTOM_CERTIFICATE)
+    current = certificate_fingerprint(cluster, node, CUSTOM_CERTIFICATE)
     if current is None:
         return unmet(f"{CUSTOM_CERTIFICATE} on {node} could not be read")
     if current == wanted:
@@ -274,15 +277,15 @@ def has_custom_certificate(facts: Cluster, *, node: str, wanted: str) -> Verdict
     return unmet(f"{CUSTOM_CERTIFICATE} on {node} {problem}")
 
 
-def is_signed_by_cluster_ca(facts: Cluster, *, node: str) -> Verdict:
+def is_signed_by_cluster_ca(cluster: Cluster, *, node: str) -> Verdict:
     """Check that the node certificate of *node* is signed by the current cluster CA."""
-    is_signed = facts.node(node)[CERTIFICATES].signed.value
+    is_signed = cluster.node(node)[CERTIFICATES].signed.value
     return MET if is_signed else unmet(f"{NODE_CERTIFICATE} on {node} is not signed by the cluster CA")
 
 
-def proxy_serves_certificate(facts: Cluster, *, node: str) -> Verdict:
+def proxy_serves_certificate(cluster: Cluster, *, node: str) -> Verdict:
     """Check that pveproxy on *node* serves the expected certificate."""
-    certificates = _certificates_of(facts, node)
+    certificates = _certificates_of(cluster, node)
     expected, served = (certificates.expected, certificates.served.or_none) if certificates else (None, None)
     if expected is None or served is None:
         return unmet(f"pveproxy on {node} does not serve a certificate")
@@ -291,5 +294,5 @@ def proxy_serves_certificate(facts: Cluster, *, node: str) -> Verdict:
     return MET
 
 
-def _certificates_of(facts: Cluster, node: str) -> CertificateFacts | None:
-    return next((node_facts.get(CERTIFICATES) for node_facts in facts.nodes if node_facts.name == node), None)
+def _certificates_of(cluster: Cluster, node: str) -> CertificateFacts | None:
+    return next((node_facts.get(CERTIFICATES) for node_facts in cluster.nodes if node_facts.name == node), None)

@@ -65,9 +65,9 @@ class CustomCertificatePremise:
     before: str
 
 
-def current_fingerprint(facts: Cluster, node: str) -> str:
+def current_fingerprint(cluster: Cluster, node: str) -> str:
     """Return the fingerprint of the custom certificate of *node*, or "" if it has none. Refuse if it was not read."""
-    return checks.require_fingerprint(facts, node, CUSTOM_CERTIFICATE)
+    return checks.require_fingerprint(cluster, node, CUSTOM_CERTIFICATE)
 
 
 def restore_certificate_step(node: str, before: str) -> ActionStep:
@@ -128,8 +128,8 @@ class SetCertificate(Procedure[CustomCertificatePremise]):
     def secrets(self) -> Secrets:
         return {_KEY: self.key}
 
-    def premise(self, facts: Cluster) -> CustomCertificatePremise:
-        return CustomCertificatePremise(current_fingerprint(facts, self.node))
+    def premise(self, cluster: Cluster) -> CustomCertificatePremise:
+        return CustomCertificatePremise(current_fingerprint(cluster, self.node))
 
     def lanes(self, premise: CustomCertificatePremise) -> Iterator[Lane]:
         command = Command(
@@ -159,8 +159,8 @@ class DeleteCertificate(Procedure[CustomCertificatePremise]):
     def summary(self) -> str:
         return f"remove the custom certificate from {self.node}"
 
-    def premise(self, facts: Cluster) -> CustomCertificatePremise:
-        before = current_fingerprint(facts, self.node)
+    def premise(self, cluster: Cluster) -> CustomCertificatePremise:
+        before = current_fingerprint(cluster, self.node)
         if not before:
             raise NothingToDo(f"{self.node} has no custom certificate")
         return CustomCertificatePremise(before)

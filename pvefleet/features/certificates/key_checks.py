@@ -74,17 +74,17 @@ _REPLACE_NODE_KEY = (
 _CLUSTER_WIDE = (KeyRole.CA, KeyRole.TICKETS)
 
 
-def key_findings(facts: Cluster) -> Iterator[Finding]:
+def key_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each unusable private key. A key that all nodes of a cluster share is reported once."""
     reported: set[tuple[KeyPair, str]] = set()
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         keys = node[CERTIFICATES].keys
         if not node.has(CERTIFICATES) or keys is None:
             continue
         yield from unread_source_findings(node, (keys,))
         for pair in node[CERTIFICATES].broken_keys.values():
             shared = pair.role in _CLUSTER_WIDE and node.conf_cluster_file.is_read
-            subject = (facts.cluster or node.name) if shared else node.name
+            subject = (cluster.name or node.name) if shared else node.name
             if (pair, subject) not in reported:
                 reported.add((pair, subject))
                 message = describe_key_fault(pair, "" if shared else node.name)

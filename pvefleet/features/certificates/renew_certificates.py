@@ -73,16 +73,16 @@ class RenewCertificates(Procedure[RenewalPremise]):
         if outcome.applied:
             yield remark("Update the fingerprint on backup servers and API clients that pin the old certificate")
 
-    def premise(self, facts: Cluster) -> RenewalPremise:
+    def premise(self, cluster: Cluster) -> RenewalPremise:
         """Return the current fingerprints. Refuse a node that has not joined the cluster yet."""
-        members = tuple(node.name for node in facts.nodes)
+        members = tuple(node.name for node in cluster.nodes)
         order = self.nodes or members
         before = {}
         for name in order:
             if name not in members:
                 raise Refused(f"{name} is not in the cluster yet; the node receives its certificate when it joins")
-            before[name] = checks.require_fingerprint(facts, name, NODE_CERTIFICATE)
-        return RenewalPremise(before, checks.certificate_fingerprint(facts, order[0], CA_CERTIFICATE) or "")
+            before[name] = checks.require_fingerprint(cluster, name, NODE_CERTIFICATE)
+        return RenewalPremise(before, checks.certificate_fingerprint(cluster, order[0], CA_CERTIFICATE) or "")
 
     def lanes(self, premise: RenewalPremise) -> Iterator[Lane]:
         """Yield a single lane, so that the nodes are renewed one at a time."""

@@ -52,9 +52,9 @@ class Difference:
     siblings: tuple[str, ...]
 
 
-def node_states(facts: Cluster) -> dict[str, NodeChanges]:
+def node_states(cluster: Cluster) -> dict[str, NodeChanges]:
     """Return the section of each node that supplied it."""
-    return {node.name: seen.value for node in facts.nodes if (seen := node.get(CHANGES)) and seen.or_none}
+    return {node.name: seen.value for node in cluster.nodes if (seen := node.get(CHANGES)) and seen.or_none}
 
 
 def cluster_changes(states: Mapping[str, NodeChanges]) -> list[Change]:

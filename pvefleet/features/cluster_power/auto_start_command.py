@@ -49,8 +49,8 @@ def start_if_requested(fleet: Fleet, options: ChangeOptions, *, discard: bool = 
 
 
 def _start(fleet: Fleet) -> PlanReport | RunReport:
-    facts = fleet.facts(*start_readiness.READS)
-    shutdown = marked_shutdown(facts)
+    cluster = fleet.facts(*start_readiness.READS)
+    shutdown = marked_shutdown(cluster)
     if shutdown is None:
         raise Refused("no automatic start is requested")
     known = journal_copies.read_runs(run_context_for(fleet)).runs
@@ -59,8 +59,8 @@ def _start(fleet: Fleet) -> PlanReport | RunReport:
     recorded = cluster_command.read_last_shutdown(fleet, known)
     if recorded is None or recorded[0].header.id != shutdown.run:
         raise Refused(f"the journal of shutdown {shutdown.run} could not be read")
-    start = cluster_command.pending_start(fleet, known, facts)
-    if not (ready := start_readiness.is_ready(facts, start)).met:
+    start = cluster_command.pending_start(fleet, known, cluster)
+    if not (ready := start_readiness.is_ready(cluster, start)).met:
         raise Refused(ready.why)
     if unreadable := [name for name in start.standbys if name not in fleet.standby_names]:
         raise Refused(

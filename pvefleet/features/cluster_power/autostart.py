@@ -39,19 +39,19 @@ def starts_with_node(guest: Guest) -> bool:
     return guest.conf is not None and guest.conf.get("onboot") == "1" and not guest.is_template
 
 
-def guests_to_keep_off(facts: Cluster) -> tuple[ClusterGuest, ...]:
+def guests_to_keep_off(cluster: Cluster) -> tuple[ClusterGuest, ...]:
     """Return the stopped HA guests whose ``onboot`` option can be cleared."""
     return tuple(
         ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "")
-        for guest in _would_start(facts)
-        if not _obstacle(facts, guest)
+        for guest in _would_start(cluster)
+        if not _obstacle(cluster, guest)
     )
 
 
-def plan_rows(facts: Cluster) -> Iterator[GuestMove]:
+def plan_rows(cluster: Cluster) -> Iterator[GuestMove]:
     """Yield a plan row for each stopped HA guest that would start with its node."""
-    for guest in _would_start(facts):
-        if obstacle := _obstacle(facts, guest):
+    for guest in _would_start(cluster):
+        if obstacle := _obstacle(cluster, guest):
             how = "may start"
             why = f"HA keeps the guest stopped, but it may start when {guest.node} boots: {obstacle}"
         elif guest.state is GuestState.RUNNING:
@@ -64,21 +64,21 @@ def plan_rows(facts: Cluster) -> Iterator[GuestMove]:
         yield GuestMove(guest.vmid, guest.name or "", guest.node, "", None, None, False, why, (), how=how)
 
 
-def _would_start(facts: Cluster) -> Iterator[Guest]:
-    resources = facts.ha.resources.or_else({})
-    for guest in facts.guests:
+def _would_start(cluster: Cluster) -> Iterator[Guest]:
+    resources = cluster.ha.resources.or_else({})
+    for guest in cluster.guests:
         resource = resources.get(sid_of(guest))
         if resource and resource.state in (STOPPED, DISABLED) and (guest.conf is None or starts_with_node(guest)):
             yield guest
 
 
-def _obstacle(facts: Cluster, guest: Guest) -> str:
+def _obstacle(cluster: Cluster, guest: Guest) -> str:
     """Return why ``onboot`` cannot be cleared. None of these reasons may block an emergency shutdown."""
     if guest.conf is None:
         return "the guest's configuration could not be read"
     if guest.lock:
         return f"onboot cannot be cleared because the guest is locked ({guest.lock})"
-    return cluster_health.is_pmxcfs_writable(facts, node=guest.node).why
+    return cluster_health.is_pmxcfs_writable(cluster, node=guest.node).why
 
 
 def clear_step(guests: Sequence[ClusterGuest]) -> ActionStep:
@@ -130,8 +130,8 @@ def _step(
     )
 
 
-def _has_onboot(facts: Cluster, *, vmids: Sequence[int], onboot: bool) -> Verdict:
-    guests = facts.guests_by_vmid
+def _has_onboot(cluster: Cluster, *, vmids: Sequence[int], onboot: bool) -> Verdict:
+    guests = cluster.guests_by_vmid
     for vmid in vmids:
         guest = guests.get(vmid)
         if guest is None or guest.conf is None:

@@ -26,12 +26,12 @@ BootIds = Mapping[str, str]
 """Each node's boot ID before the shutdown."""
 
 
-def were_powered_off(facts: Cluster, *, nodes: Collection[str], boots: BootIds) -> Verdict:
+def were_powered_off(cluster: Cluster, *, nodes: Collection[str], boots: BootIds) -> Verdict:
     """Check that these nodes are off, or have been off since the shutdown began."""
     for name in nodes:
-        node = facts.responding_node(name)
+        node = cluster.responding_node(name)
         if node is None:
-            viewers = facts.membership.seen_by(name)
+            viewers = cluster.membership.seen_by(name)
             if viewers:
                 return unmet(f"{name} is unreachable but still in the corosync membership of {viewers[0]}")
         elif not node.machine.is_read or node.machine.value.boot_id == boots[name]:
@@ -39,80 +39,80 @@ def were_powered_off(facts: Cluster, *, nodes: Collection[str], boots: BootIds) 
     return MET
 
 
-def any_was_powered_off(facts: Cluster, *, boots: BootIds) -> Verdict:
+def any_was_powered_off(cluster: Cluster, *, boots: BootIds) -> Verdict:
     """Check that at least one node is off, or has been off since the shutdown began."""
-    has_begun = any(were_powered_off(facts, nodes=(name,), boots=boots).met for name in boots)
+    has_begun = any(were_powered_off(cluster, nodes=(name,), boots=boots).met for name in boots)
     return MET if has_begun else unmet("no node has been powered off")
 
 
 def passes_or_powered_off(
-    facts: Cluster, *, checks: tuple[Check, ...], nodes: Collection[str], boots: BootIds
+    cluster: Cluster, *, checks: tuple[Check, ...], nodes: Collection[str], boots: BootIds
 ) -> Verdict:
     """Check a step that precedes the power-off of *nodes*. The step counts as done once they have been off."""
-    return MET if were_powered_off(facts, nodes=nodes, boots=boots).met else first_unmet(checks, facts)
+    return MET if were_powered_off(cluster, nodes=nodes, boots=boots).met else first_unmet(checks, cluster)
 
 
-def all_nodes_respond(facts: Cluster, *, nodes: Collection[str]) -> Verdict:
+def all_nodes_respond(cluster: Cluster, *, nodes: Collection[str]) -> Verdict:
     """Check that all of these nodes respond. It is unknown what is running on a node that does not."""
-    unreachable = next((name for name in nodes if facts.responding_node(name) is None), "")
+    unreachable = next((name for name in nodes if cluster.responding_node(name) is None), "")
     return unmet(f"{unreachable} is unreachable") if unreachable else MET
 
 
-def nothing_runs(facts: Cluster, *, nodes: Collection[str], boots: BootIds) -> Verdict:
+def nothing_runs(cluster: Cluster, *, nodes: Collection[str], boots: BootIds) -> Verdict:
     """Check that no guest and no task is running on these nodes. Nodes that are off pass."""
-    still_on = (name for name in nodes if not were_powered_off(facts, nodes=(name,), boots=boots).met)
-    return first_unmet(tuple(partial(unplanned_guests.nothing_runs, node=name) for name in still_on), facts)
+    still_on = (name for name in nodes if not were_powered_off(cluster, nodes=(name,), boots=boots).met)
+    return first_unmet(tuple(partial(unplanned_guests.nothing_runs, node=name) for name in still_on), cluster)
 
 
-def watchdogs_released(facts: Cluster) -> Verdict:
+def watchdogs_released(cluster: Cluster) -> Verdict:
     """Check that no responding node has an armed watchdog, which would reset the node when quorum is lost."""
-    released = cluster_health.nodes_with_released_watchdog(facts)
-    armed = next((node.name for node in facts.responding_nodes if node.name not in released), "")
-    return unmet(cluster_health.describe_watchdog(facts, armed)) if armed else MET
+    released = cluster_health.nodes_with_released_watchdog(cluster)
+    armed = next((node.name for node in cluster.responding_nodes if node.name not in released), "")
+    return unmet(cluster_health.describe_watchdog(cluster, armed)) if armed else MET
 
 
-def guests_are_off(facts: Cluster, *, guests: Sequence[ClusterGuest], boots: BootIds) -> Verdict:
+def guests_are_off(cluster: Cluster, *, guests: Sequence[ClusterGuest], boots: BootIds) -> Verdict:
     """Check that all of these guests are off. Failed shutdowns are reported once the other guests are off."""
     waiting, failed = [], []
     for guest in guests:
-        if were_powered_off(facts, nodes=(guest.node,), boots=boots).met:
+        if were_powered_off(cluster, nodes=(guest.node,), boots=boots).met:
             continue
-        runs = facts.is_running(guest.vmid, on=guest.node)
+        runs = cluster.is_running(guest.vmid, on=guest.node)
         if runs.is_unknown:
             return unmet(f"the running guests on {guest.node} could not be read")
         if runs.is_no:
             continue
-        task = task_on(facts, node=guest.node, task=f"guest-{guest.vmid}")
+        task = task_on(cluster, node=guest.node, task=f"guest-{guest.vmid}")
         if task is not None and task.failure:
             failed.append(f"{guest_label(guest)} did not shut down: {task.failure}")
         else:
             waiting.append(guest.vmid)
     if waiting:
         tasks = [(guest.node, f"guest-{guest.vmid}") for guest in guests]
-        return _while_tasks_run(facts, tasks, f"{count(len(waiting), 'guest')} still running: {listed(waiting)}")
+        return _while_tasks_run(cluster, tasks, f"{count(len(waiting), 'guest')} still running: {listed(waiting)}")
     return failed_permanently("; ".join(failed)) if failed else MET
 
 
-def started_or_failed(facts: Cluster, *, guests: Sequence[ClusterGuest], key: str) -> Verdict:
+def started_or_failed(cluster: Cluster, *, guests: Sequence[ClusterGuest], key: str) -> Verdict:
     """Check that each guest is running or has failed to start, so that the next group can start."""
-    return _running(facts, guests, key, strict=False)
+    return _running(cluster, guests, key, strict=False)
 
 
-def all_guests_running(facts: Cluster, *, guests: Sequence[ClusterGuest], key: str) -> Verdict:
+def all_guests_running(cluster: Cluster, *, guests: Sequence[ClusterGuest], key: str) -> Verdict:
     """Check that all of these guests are running."""
-    return _running(facts, guests, key, strict=True)
+    return _running(cluster, guests, key, strict=True)
 
 
-def _running(facts: Cluster, guests: Sequence[ClusterGuest], key: str, *, strict: bool) -> Verdict:
-    waiting, failed, owners = [], [], unanimous_owners(facts).or_else({})
+def _running(cluster: Cluster, guests: Sequence[ClusterGuest], key: str, *, strict: bool) -> Verdict:
+    waiting, failed, owners = [], [], unanimous_owners(cluster).or_else({})
     for guest in guests:
-        runs = facts.is_running(guest.vmid, on=guest.node)
+        runs = cluster.is_running(guest.vmid, on=guest.node)
         if runs.is_unknown:
             return unmet(f"the running guests on {guest.node} could not be read")
         # An operator may have moved the guest, and started it there.
-        if runs.is_yes or facts.is_running(guest.vmid, on=owners.get(guest.vmid, guest.node)).is_yes:
+        if runs.is_yes or cluster.is_running(guest.vmid, on=owners.get(guest.vmid, guest.node)).is_yes:
             continue
-        task = task_on(facts, node=guest.node, task=start_task_name(guest, key))
+        task = task_on(cluster, node=guest.node, task=start_task_name(guest, key))
         if task is not None and task.failure:
             failed.append(f"{guest_label(guest)} failed to start: {task.failure}")
         else:
@@ -121,21 +121,21 @@ def _running(facts: Cluster, guests: Sequence[ClusterGuest], key: str, *, strict
         why = f"{count(len(waiting), 'guest')} not running yet: {listed(waiting)}"
         # At the end of the run, HA may still start a guest.
         tasks = [(guest.node, start_task_name(guest, key)) for guest in guests]
-        return unmet(why) if strict else _while_tasks_run(facts, tasks, why)
+        return unmet(why) if strict else _while_tasks_run(cluster, tasks, why)
     return failed_permanently("; ".join(failed)) if failed and strict else MET
 
 
-def _while_tasks_run(facts: Cluster, tasks: Iterable[tuple[str, str]], why: str) -> Verdict:
+def _while_tasks_run(cluster: Cluster, tasks: Iterable[tuple[str, str]], why: str) -> Verdict:
     """Return a failure that is final once the *tasks*, each a node and a name, are known to have ended."""
-    have_ended = all(is_not_running(facts, node=node, task=task).met for node, task in tasks)
+    have_ended = all(is_not_running(cluster, node=node, task=task).met for node, task in tasks)
     return Verdict(False, why, final=have_ended, needs_second_poll=True)
 
 
-def unmoved_guests_run_nowhere_else(facts: Cluster, *, starts: Sequence[GuestStart]) -> Verdict:
+def unmoved_guests_run_nowhere_else(cluster: Cluster, *, starts: Sequence[GuestStart]) -> Verdict:
     """Check the guests that their planned node may still own. That node cannot start a guest that has moved away."""
-    owners = unanimous_owners(facts).or_else({})
+    owners = unanimous_owners(cluster).or_else({})
     unmoved = [start for start in starts if owners.get(start.vmid, start.target) == start.target]
-    return gates.runs_nowhere_else(facts, guests=unmoved)
+    return gates.runs_nowhere_else(cluster, guests=unmoved)
 
 
 def start_task_name(guest: ClusterGuest, key: str) -> str:
@@ -148,20 +148,20 @@ def guest_label(guest: ClusterGuest) -> str:
     return f"{TYPE_LABELS[guest.type]} {guest.vmid} on {guest.node}"
 
 
-def cluster_has_formed(facts: Cluster, *, except_nodes: Collection[str] = ()) -> Verdict:
+def cluster_has_formed(cluster: Cluster, *, except_nodes: Collection[str] = ()) -> Verdict:
     """Check that all nodes except *except_nodes* respond, form one quorate and connected membership, and can write
     /etc/pve. A standalone host only needs its /etc/pve.
     """
-    if facts.is_standalone:
-        return cluster_health.is_pmxcfs_writable(facts, node=facts.nodes[0].name)
-    members = facts.membership
+    if cluster.is_standalone:
+        return cluster_health.is_pmxcfs_writable(cluster, node=cluster.nodes[0].name)
+    members = cluster.membership
     everyone = {peer.nodeid for peer in members.peers if peer.name not in except_nodes}
     if not everyone:
         return unmet("corosync.conf could not be read on any node")
     for peer in members.peers:
         if peer.name in except_nodes:
             continue
-        node = facts.responding_node(peer.name)
+        node = cluster.responding_node(peer.name)
         if node is None:
             return unmet(f"{peer.name} is not reachable yet")
         status = node.quorum.or_none
@@ -172,8 +172,8 @@ def cluster_has_formed(facts: Cluster, *, except_nodes: Collection[str] = ()) ->
             return unmet(f"{members.name_of(missing[0])} is not in the corosync membership of {peer.name} yet")
         if not status.quorate:
             return unmet(f"{peer.name} is not quorate yet")
-        writable = cluster_health.is_pmxcfs_writable(facts, node=peer.name)
+        writable = cluster_health.is_pmxcfs_writable(cluster, node=peer.name)
         if not writable.met:
             return writable
-    rows = (row for row in link_rows(facts, members) if not {row.source, row.target} & set(except_nodes))
+    rows = (row for row in link_rows(cluster, members) if not {row.source, row.target} & set(except_nodes))
     return cluster_health.are_links_connected(rows)

@@ -83,8 +83,10 @@ def start(fleet: Fleet, minutes: str, options: ChangeOptions, *, discard: bool =
     recorded = read_last_shutdown(fleet, known.runs)
     if recorded and not options.plan:
         close_shutdown(fleet, *recorded, options)
-    facts = fleet.facts(LAST_SHUTDOWN, *(missed_shutdown.READS if recorded and _absent_nodes(fleet, recorded) else ()))
-    return run_change(fleet, pending_start(fleet, known.runs, facts, discard=discard), options)
+    cluster = fleet.facts(
+        LAST_SHUTDOWN, *(missed_shutdown.READS if recorded and _absent_nodes(fleet, recorded) else ())
+    )
+    return run_change(fleet, pending_start(fleet, known.runs, cluster, discard=discard), options)
 
 
 def read_last_shutdown(fleet: Fleet, known: Sequence[KnownRun]) -> RecordedShutdown | None:
@@ -98,12 +100,12 @@ def _is_marked_as_pending(fleet: Fleet, run: str) -> bool:
     return marked is not None and marked.state is not StartState.DONE and run in (marked.run, *marked.earlier)
 
 
-def pending_start(fleet: Fleet, known: Sequence[KnownRun], facts: Cluster, *, discard: bool = False) -> StartCluster:
+def pending_start(fleet: Fleet, known: Sequence[KnownRun], cluster: Cluster, *, discard: bool = False) -> StartCluster:
     """Return the procedure that reverses the last shutdown, and any earlier one whose start it has interrupted.
 
-    *facts* need LAST_SHUTDOWN and, if a node has missed the shutdown, the sections of :mod:`missed_shutdown`.
+    The facts need LAST_SHUTDOWN and, if a node has missed the shutdown, the sections of :mod:`missed_shutdown`.
     """
-    last, marked = read_last_shutdown(fleet, known), marked_shutdown(facts)
+    last, marked = read_last_shutdown(fleet, known), marked_shutdown(cluster)
     if last and not last[1].boots and not discard:
         raise Refused(
             f"no node has a readable record of emergency shutdown {last[0].header.id}",
@@ -113,7 +115,7 @@ def pending_start(fleet: Fleet, known: Sequence[KnownRun], facts: Cluster, *, di
         )
     start = replace(start_from_shutdown(last, _key(fleet)), discard=discard)
     if last and not discard:
-        start = _with_guests_of_absent_nodes(fleet, facts, start, last)
+        start = _with_guests_of_absent_nodes(fleet, cluster, start, last)
     if marked is None or marked.state is StartState.DONE:
         return start
     while last and (last := read_last_shutdown(fleet, known[known.index(last[0]) + 1 :])):
@@ -128,12 +130,12 @@ def _absent_nodes(fleet: Fleet, last: RecordedShutdown) -> list[str]:
 
 
 def _with_guests_of_absent_nodes(
-    fleet: Fleet, facts: Cluster, start: StartCluster, last: RecordedShutdown
+    fleet: Fleet, cluster: Cluster, start: StartCluster, last: RecordedShutdown
 ) -> StartCluster:
     """Add the guests of the nodes that missed the shutdown, such as a node that lost its power first."""
     began = datetime.fromisoformat(last[0].header.started).timestamp()
     guests, unrecorded = missed_shutdown.running_before(
-        without_unjoined_nodes(facts), _absent_nodes(fleet, last), began
+        without_unjoined_nodes(cluster), _absent_nodes(fleet, last), began
     )
     ran = {guest.vmid: guest for guest in (*guests, *(start.ran or ()))}
     return replace(start, ran=tuple(ran.values()), unrecorded=unrecorded)
@@ -294,10 +296,10 @@ def close_shutdown(fleet: Fleet, run: KnownRun, before: Premise, options: Change
                 present_note(f"emergency shutdown of {node_record.node}: {note}")
     if run.closed or not before.boots:
         return
-    facts = fleet.facts()
+    cluster = fleet.facts()
     if (
-        facts.responding_nodes
-        and cluster_checks.were_powered_off(facts, nodes=tuple(before.boots), boots=before.boots).met
+        cluster.responding_nodes
+        and cluster_checks.were_powered_off(cluster, nodes=tuple(before.boots), boots=before.boots).met
     ):
         resume_run(fleet, run.header.id, replace(options, yes=True, accept=()))
 

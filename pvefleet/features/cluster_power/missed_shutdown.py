@@ -21,21 +21,21 @@ _MAX_RECORD_AGE = 3600.0
 
 
 def running_before(
-    facts: Cluster, nodes: Collection[str], shutdown_at: float
+    cluster: Cluster, nodes: Collection[str], shutdown_at: float
 ) -> tuple[tuple[ClusterGuest, ...], tuple[str, ...]]:
     """Return the guests that were running on *nodes* and are not now, and the nodes for which that is unknown."""
-    if not nodes or not facts.responding_nodes:
+    if not nodes or not cluster.responding_nodes:
         return (), ()
-    inventory, vmids, unknown = facts.guest_inventory, set[int](), []
+    inventory, vmids, unknown = cluster.guest_inventory, set[int](), []
     if not inventory.known:
         raise Refused("the guest list could not be read", hint=suggest(TaskCall("cluster.status")))
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         if ProblemKind.TIMED_OUT in (node[BOOT_RECORDS].kind, node[TASK_HISTORY].kind):
             raise Refused(f"reading the black box or the task history timed out on {node.name}", hint="try again")
-    now = max((node.machine.value.clock for node in facts.responding_nodes if node.machine.or_none), default=0.0)
+    now = max((node.machine.value.clock for node in cluster.responding_nodes if node.machine.or_none), default=0.0)
     owners = {guest.node for guest in inventory.guests}
-    for name in (node.name for node in facts.nodes if node.name in nodes and node.name in owners):
-        choice = was_running.choose_guests(facts, ALL_GUESTS, (name,))
+    for name in (node.name for node in cluster.nodes if node.name in nodes and node.name in owners):
+        choice = was_running.choose_guests(cluster, ALL_GUESTS, (name,))
         is_outdated = any(now - age < shutdown_at - _MAX_RECORD_AGE for age in choice.ages.values())
         if choice.unknown or choice.by_onboot or is_outdated:
             unknown.append(name)

@@ -21,11 +21,11 @@ SHUTDOWN_READS = READS | {TRANSFER_NETWORKS}
 _STORAGE_TIMEOUT = 600.0
 
 
-def with_provider_levels(facts: Cluster, guests: Sequence[ClusterGuest]) -> tuple[ClusterGuest, ...]:
+def with_provider_levels(cluster: Cluster, guests: Sequence[ClusterGuest]) -> tuple[ClusterGuest, ...]:
     """Return *guests* with the level and the storages of each provider among them."""
-    known = facts.guests_by_vmid
+    known = cluster.guests_by_vmid
     present = [known[guest.vmid] for guest in guests if guest.vmid in known]
-    providers = find_providers(facts, present)
+    providers = find_providers(cluster, present)
     owners = {name: provider.vmid for name, provider in providers.storages.items() if provider.vmid is not None}
     levels = dict.fromkeys(owners.values(), 1)
     if providers.qdevice and providers.qdevice.vmid is not None:
@@ -45,9 +45,9 @@ def with_provider_levels(facts: Cluster, guests: Sequence[ClusterGuest]) -> tupl
     )
 
 
-def providing_nodes(facts: Cluster) -> set[str]:
+def providing_nodes(cluster: Cluster) -> set[str]:
     """Return the nodes that serve a storage. Other nodes cannot unmount that storage once its server is off."""
-    return {provider.node for provider in current_providers(facts).storages.values() if provider.vmid is None}
+    return {provider.node for provider in current_providers(cluster).storages.values() if provider.vmid is None}
 
 
 def wait_for_storages_step(level: int, storages: Sequence[str]) -> VerificationStep:
@@ -61,8 +61,8 @@ def wait_for_storages_step(level: int, storages: Sequence[str]) -> VerificationS
     )
 
 
-def _are_active(facts: Cluster, *, names: Sequence[str]) -> Verdict:
-    for node in facts.responding_nodes:
+def _are_active(cluster: Cluster, *, names: Sequence[str]) -> Verdict:
+    for node in cluster.responding_nodes:
         for storage in node[STORAGES].storages.value:
             if storage.name in names and storage.status not in ("active", "disabled"):
                 return unmet(f"storage {storage.name} is not active on {node.name}")

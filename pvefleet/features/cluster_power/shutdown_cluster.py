@@ -157,7 +157,7 @@ class ShutdownCluster(Procedure[Premise]):
         """Return the cluster's name, because an operator who is not on site may be unable to power it on again."""
         return Confirmation(premise.cluster if premise else "")
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         """Return the guests and nodes that go down."""
         forced = self.stop_rest and premise.guests
         return (
@@ -176,9 +176,9 @@ class ShutdownCluster(Procedure[Premise]):
             text = f"to start the cluster again, power on the nodes{first} and run"
             yield pvefleet_step(text, TaskCall(self.traits.next_task))
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        view = facts.ha
-        for node in facts.nodes:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        view = cluster.ha
+        for node in cluster.nodes:
             if not node.responded:
                 yield SITE_NODE_UNREACHABLE.finding(node.name, f"{node.name} is unreachable")
             tasks = node[GUEST_MARKS].tasks.or_else(())
@@ -187,69 +187,69 @@ class ShutdownCluster(Procedure[Premise]):
                     node.name, f"tasks are still running on {node.name}: {', '.join(busy)}"
                 )
         if self.auto_start:
-            yield from shutdown_marker.auto_start_findings(facts, blocking=True)
+            yield from shutdown_marker.auto_start_findings(cluster, blocking=True)
         if view.manager and view.manager.disarm and view.manager.disarm.mode != "ignore":
             message = "HA is disarmed in freeze mode, so the HA guests cannot be shut down"
-            yield SITE_HA_FROZEN.finding(facts.cluster or "cluster", message)
+            yield SITE_HA_FROZEN.finding(cluster.name or "cluster", message)
         ceph = next(
-            (node.name for node in facts.responding_nodes if ceph_health.runs_ceph_daemons(facts, node.name)), ""
+            (node.name for node in cluster.responding_nodes if ceph_health.runs_ceph_daemons(cluster, node.name)), ""
         )
-        if ceph and not (verdict := ceph_health.is_ceph_healthy(facts)).met:
-            yield SITE_CEPH_UNHEALTHY.finding((*ceph_health.monitor_nodes(facts), ceph)[0], verdict.why)
-        for guest in _running(facts):
+        if ceph and not (verdict := ceph_health.is_ceph_healthy(cluster)).met:
+            yield SITE_CEPH_UNHEALTHY.finding((*ceph_health.monitor_nodes(cluster), ceph)[0], verdict.why)
+        for guest in _running(cluster):
             if guest.lock and guest.has_running_task.is_no:
                 message = f"guest {guest.vmid} is locked ({guest.lock}) and cannot be shut down"
                 emergency = manual_step("add --emergency, which ignores locks", condition="In a power failure")
-                fix = (emergency, *unlock_advice(facts, guest).fix())
+                fix = (emergency, *unlock_advice(cluster, guest).fix())
                 yield SITE_GUEST_LOCKED.finding(str(guest.vmid), message, fix=fix)
         for service in view.services.values():
             if service.state == "error":
                 yield SITE_HA_RESOURCE_IN_ERROR.finding(service.sid, f"HA resource {service.sid} is in the error state")
 
-    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: Premise | None, cluster: Cluster) -> Details:  # noqa: ARG002
         """Return the rows of the guests in the order in which they are shut down."""
-        groups = shutdown_groups(_cluster_guests(facts))
+        groups = shutdown_groups(_cluster_guests(cluster))
         rows = (
             GuestMove(guest.vmid, guest.name, guest.node, "", None, None, False, "", (), how=SHUT_DOWN)
             for group in groups
             for guest in group.guests
         )
-        return Details(guests=(*rows, *autostart.plan_rows(facts)))
+        return Details(guests=(*rows, *autostart.plan_rows(cluster)))
 
-    def premise(self, facts: Cluster) -> Premise:
-        boots = {node.name: node.machine.value.boot_id for node in facts.responding_nodes if node.machine.or_none}
-        unknown = next((node.name for node in facts.responding_nodes if node.name not in boots), "")
+    def premise(self, cluster: Cluster) -> Premise:
+        boots = {node.name: node.machine.value.boot_id for node in cluster.responding_nodes if node.machine.or_none}
+        unknown = next((node.name for node in cluster.responding_nodes if node.name not in boots), "")
         if unknown or not boots:
             raise Refused(f"the boot ID could not be read on {unknown or 'any node'}")
-        if not facts.guest_inventory.known:
+        if not cluster.guest_inventory.known:
             raise Refused("the guest list could not be read")
-        ha = DisarmHa("ignore").premise(facts)
+        ha = DisarmHa("ignore").premise(cluster)
         disarms = ha.used and not ha.disarmed
         if disarms and not ha.through:
             raise Refused(
                 "cannot disarm HA because pmxcfs (/etc/pve) is not writable on any node; armed watchdogs would reset "
                 "the nodes during the shutdown"
             )
-        monitors = ceph_health.monitor_nodes(facts)
-        servers = (*monitors, *sorted(provider_order.providing_nodes(facts).intersection(boots)))
+        monitors = ceph_health.monitor_nodes(cluster)
+        servers = (*monitors, *sorted(provider_order.providing_nodes(cluster).intersection(boots)))
         return Premise(
-            cluster=facts.cluster,
+            cluster=cluster.name,
             through=ha.through if disarms else "",
             services=ha.service_nodes if disarms else (),
-            guests=_cluster_guests(facts),
+            guests=_cluster_guests(cluster),
             boots=boots,
-            turns=_turns(tuple(boots), servers, self._local_node(facts)),
+            turns=_turns(tuple(boots), servers, self._local_node(cluster)),
             monitors=monitors,
-            ceph=ceph_steps.state_before(facts, tuple(boots)),
-            kept_off=autostart.guests_to_keep_off(facts),
+            ceph=ceph_steps.state_before(cluster, tuple(boots)),
+            kept_off=autostart.guests_to_keep_off(cluster),
             offline=ha.offline,
             marks_nodes=True,
-            hostnames=facts.names.cluster_names,
+            hostnames=cluster.names.cluster_names,
         )
 
-    def _local_node(self, facts: Cluster) -> str:
+    def _local_node(self, cluster: Cluster) -> str:
         """Return the node that pvefleet runs on, or an empty string."""
-        hosts = {node.machine.value.hostname: node.name for node in facts.responding_nodes if node.machine.or_none}
+        hosts = {node.machine.value.hostname: node.name for node in cluster.responding_nodes if node.machine.or_none}
         return hosts.get(self.here, "")
 
     @property
@@ -317,20 +317,20 @@ def _done_once_off(step: StepWithGoal, premise: Premise) -> StepWithGoal:
     return step.wrap_done(partial(cluster_checks.passes_or_powered_off, nodes=premise.turns[0], boots=premise.boots))
 
 
-def _running(facts: Cluster) -> tuple[Guest, ...]:
-    return tuple(guest for guest in facts.guests if guest.state is GuestState.RUNNING)
+def _running(cluster: Cluster) -> tuple[Guest, ...]:
+    return tuple(guest for guest in cluster.guests if guest.state is GuestState.RUNNING)
 
 
-def _cluster_guests(facts: Cluster) -> tuple[ClusterGuest, ...]:
+def _cluster_guests(cluster: Cluster) -> tuple[ClusterGuest, ...]:
     """Return the running guests, each with its HA settings."""
-    resources = facts.ha.resources.or_else({})
+    resources = cluster.ha.resources.or_else({})
     found = []
-    for guest in _running(facts):
+    for guest in _running(cluster):
         resource = resources.get(sid_of(guest))
         ha = settings_of(resource) if resource is not None and resource.state != IGNORED else None
         placed = ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf), ha)
         found.append(replace(placed, identity=identity_of(guest.type, guest.conf)) if guest.conf else placed)
-    return provider_order.with_provider_levels(facts, found)
+    return provider_order.with_provider_levels(cluster, found)
 
 
 def _turns(nodes: tuple[str, ...], servers: tuple[str, ...], here: str) -> tuple[tuple[str, ...], ...]:

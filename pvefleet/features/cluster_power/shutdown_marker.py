@@ -140,25 +140,25 @@ def starting_commands(guests: Sequence[ClusterGuest]) -> tuple[Command, ...]:
     return _advance_commands("", StartState.STARTING, sorted({guest.node for guest in guests}))
 
 
-def _owes_no_start(facts: Cluster, *, nodes: Sequence[str], guests: Sequence[ClusterGuest]) -> Verdict:
+def _owes_no_start(cluster: Cluster, *, nodes: Sequence[str], guests: Sequence[ClusterGuest]) -> Verdict:
     """Check that the guests are running, if an undo has tried to start them or a node has been powered off."""
-    shutdown = marked_shutdown(facts)
+    shutdown = marked_shutdown(cluster)
     is_untouched = shutdown is None or not (shutdown.rebooted or shutdown.state is StartState.STARTING)
-    if is_untouched and all_nodes_respond(facts, nodes=nodes).met:
+    if is_untouched and all_nodes_respond(cluster, nodes=nodes).met:
         return MET
-    return all_guests_running(facts, guests=guests, key="")
+    return all_guests_running(cluster, guests=guests, key="")
 
 
-def _are_marked_in_this_boot(facts: Cluster, *, nodes: Sequence[str]) -> Verdict:
-    shutdown = marked_shutdown(facts)
+def _are_marked_in_this_boot(cluster: Cluster, *, nodes: Sequence[str]) -> Verdict:
+    shutdown = marked_shutdown(cluster)
     if shutdown is not None and shutdown.rebooted.intersection(nodes):
         return unmet("the nodes still have the record of an earlier shutdown")
-    return _have_state(facts, nodes=nodes, states=(StartState.MANUAL, StartState.REQUESTED))
+    return _have_state(cluster, nodes=nodes, states=(StartState.MANUAL, StartState.REQUESTED))
 
 
-def _have_state(facts: Cluster, *, nodes: Sequence[str], states: Sequence[StartState], run: str = "") -> Verdict:
+def _have_state(cluster: Cluster, *, nodes: Sequence[str], states: Sequence[StartState], run: str = "") -> Verdict:
     """Check the markers of those *nodes* that respond. The others learn the state from them later."""
-    responding = [node for node in facts.responding_nodes if node.name in nodes]
+    responding = [node for node in cluster.responding_nodes if node.name in nodes]
     for node in responding:
         marker = marker_of(node)
         if marker is None or marker.state not in states or run not in ("", marker.run):
@@ -174,13 +174,13 @@ def standby_remarks(standbys: Sequence[str]) -> Iterator[NextStep]:
         )
 
 
-def auto_start_findings(facts: Cluster, *, blocking: bool = False) -> Iterator[Finding]:
-    """Yield a finding if no node could carry out an automatic start. *facts* need the BLACK_BOX section.
+def auto_start_findings(cluster: Cluster, *, blocking: bool = False) -> Iterator[Finding]:
+    """Yield a finding if no node could carry out an automatic start. The facts need the BLACK_BOX section.
 
     With *blocking*, the finding refuses the shutdown until it is accepted.
     """
-    versions = {node.agent.version for node in facts.responding_nodes if node.agent}
+    versions = {node.agent.version for node in cluster.responding_nodes if node.agent}
     if VERSION not in versions:
         problem = f"no node has version {VERSION} of the agent" if versions else "the agent was not found on any node"
         message = f"the cluster may not start automatically: {problem}"
-        yield replace(SITE_AUTO_START_WITHOUT_AGENT.finding(facts.cluster or "cluster", message), acceptable=blocking)
+        yield replace(SITE_AUTO_START_WITHOUT_AGENT.finding(cluster.name or "cluster", message), acceptable=blocking)

@@ -179,24 +179,24 @@ class StartCluster(Procedure[Premise]):
             standbys=tuple(dict.fromkeys((*self.standbys, *earlier.standbys))),
         )
 
-    def further_reads(self, facts: Cluster) -> Reads:
-        return start_checks.READS if self._wanted(facts) else frozenset()
+    def further_reads(self, cluster: Cluster) -> Reads:
+        return start_checks.READS if self._wanted(cluster) else frozenset()
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the unreachable nodes, what forbids a guest's start, and a finding if no shutdown is recorded."""
         if self.discard:
             return
-        for node in facts.nodes:
+        for node in cluster.nodes:
             if not node.responded:
                 yield SITE_NODE_UNREACHABLE.finding(node.name, f"{node.name} is unreachable")
-        owners = unanimous_owners(facts).or_else({})
-        yield from pending_imports.blocking_import_findings(facts, ((node, vmid) for vmid, node in owners.items()))
-        yield from self._guest_findings(facts)
+        owners = unanimous_owners(cluster).or_else({})
+        yield from pending_imports.blocking_import_findings(cluster, ((node, vmid) for vmid, node in owners.items()))
+        yield from self._guest_findings(cluster)
         if self.ran is None:
             message = "no cluster.shutdown run is recorded, so only guests with onboot enabled are started"
-            if waiting := sorted(owed.owed_starts(facts).or_else(())):
+            if waiting := sorted(owed.owed_starts(cluster).or_else(())):
                 message += f", and the guests that are still waiting for a start: {listed(waiting)}"
-            yield SITE_SHUTDOWN_NOT_RECORDED.finding(facts.cluster or "cluster", message)
+            yield SITE_SHUTDOWN_NOT_RECORDED.finding(cluster.name or "cluster", message)
         for name in self.unrecorded:
             message = (
                 f"{name} missed the shutdown and has no recent black box record, so only HA and onboot start its guests"
@@ -206,16 +206,16 @@ class StartCluster(Procedure[Premise]):
             )
             yield SITE_SHUTDOWN_NOT_RECORDED.finding(name, message, fix=fix)
 
-    def _guest_findings(self, facts: Cluster) -> Iterator[Finding]:
+    def _guest_findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the instances on a standby, which refuse the run, and the findings that exclude only one guest."""
-        left_out = self._left_out(facts)
-        started = {guest.vmid for guest in self._wanted(facts)} - left_out.keys()
+        left_out = self._left_out(cluster)
+        started = {guest.vmid for guest in self._wanted(cluster)} - left_out.keys()
         # HA or a late node may start a guest that is left out.
         may_start = started | {vmid for vmid, why in left_out.items() if why.stays_owed}
-        may_start |= started_by_armed_ha(facts) if self.arms else set()
-        yield from standby.start_findings(facts, may_start)
-        yield from standby.undeclared_findings(facts, self.standbys if may_start else ())
-        yield from start_checks.data_findings(facts, started | {vmid for vmid, why in left_out.items() if why.code})
+        may_start |= started_by_armed_ha(cluster) if self.arms else set()
+        yield from standby.start_findings(cluster, may_start)
+        yield from standby.undeclared_findings(cluster, self.standbys if may_start else ())
+        yield from start_checks.data_findings(cluster, started | {vmid for vmid, why in left_out.items() if why.code})
 
     @property
     def _excluded_nodes(self) -> tuple[str, ...]:
@@ -223,12 +223,12 @@ class StartCluster(Procedure[Premise]):
         keys = (key.partition(":") for key in self.accepted)
         return tuple(subject for code, _, subject in keys if code == SITE_NODE_UNREACHABLE.code)
 
-    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:
-        places = facts.guests_by_vmid
+    def plan_details(self, premise: Premise | None, cluster: Cluster) -> Details:
+        places = cluster.guests_by_vmid
         own = {guest.vmid for guest in premise.guests} if premise else set()
-        managed = self._managed(facts).keys() - own
-        rows, left_out = [], self._left_out(facts)
-        for guest in self._wanted(facts):
+        managed = self._managed(cluster).keys() - own
+        rows, left_out = [], self._left_out(cluster)
+        for guest in self._wanted(cluster):
             why = how = ""
             if guest.vmid in left_out:
                 why = left_out[guest.vmid].reason
@@ -239,28 +239,28 @@ class StartCluster(Procedure[Premise]):
             rows.append(GuestMove(guest.vmid, guest.name, guest.node, "", None, None, False, why, (), how=how))
         return Details(guests=tuple(rows))
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         """Return which guests this run and HA start. Run states are left out, because they change while nodes boot."""
-        nodes = tuple(node.name for node in facts.responding_nodes) if self.shutdown else ()
-        recorded, held_off = owed.recorded_starts(facts).or_else({}), self._held_off(facts)
+        nodes = tuple(node.name for node in cluster.responding_nodes) if self.shutdown else ()
+        recorded, held_off = owed.recorded_starts(cluster).or_else({}), self._held_off(cluster)
         if self.discard:
             own = tuple(sorted(vmid for vmid, start in recorded.items() if start.by == self.name))
-            restored = Premise("", (), (), self.ceph, kept_off=self._kept_off(facts), nodes=nodes, held_off=held_off)
-            return replace(restored, settled=own, recorder=self._recorder(facts) if own or held_off else "")
-        marked = marked_shutdown(facts)
+            restored = Premise("", (), (), self.ceph, kept_off=self._kept_off(cluster), nodes=nodes, held_off=held_off)
+            return replace(restored, settled=own, recorder=self._recorder(cluster) if own or held_off else "")
+        marked = marked_shutdown(cluster)
         # This is checked again under the lease, so only one of several agents gets past it.
         if self.requires_state and not (marked and (marked.run, marked.state) == (self.shutdown, self.requires_state)):
             raise Refused("the automatic start is no longer requested", hint=suggest(TaskCall("cluster.start")))
-        inventory = facts.guest_inventory
+        inventory = cluster.guest_inventory
         if not inventory.known:
             raise Refused("the guest list could not be read", hint=suggest(TaskCall("cluster.status")))
-        ha = ArmHa().premise(facts)
-        places, managed = {guest.vmid: guest.node for guest in inventory.guests}, self._managed(facts)
-        wanted, left_out = provider_order.with_provider_levels(facts, self._wanted(facts)), self._left_out(facts)
+        ha = ArmHa().premise(cluster)
+        places, managed = {guest.vmid: guest.node for guest in inventory.guests}, self._managed(cluster)
+        wanted, left_out = provider_order.with_provider_levels(cluster, self._wanted(cluster)), self._left_out(cluster)
         present = [guest for guest in wanted if guest.vmid not in left_out]
         still_owed = self._still_owed(left_out, managed)
-        waiting = owed.owed_starts(facts).or_else({}).keys() - {guest.vmid for guest in present}
-        waiting |= owed_without_config(facts).keys()
+        waiting = owed.owed_starts(cluster).or_else({}).keys() - {guest.vmid for guest in present}
+        waiting |= owed_without_config(cluster).keys()
         settled = tuple(sorted(recorded.keys() - waiting - dict(still_owed).keys()))
         # If the shutdown has disarmed HA, arm it regardless of what a node that is still booting reports.
         arms = self.arms and (ha.disarmed or self.ran is not None)
@@ -281,30 +281,30 @@ class StartCluster(Procedure[Premise]):
             by_ha=tuple(guest for guest in present if managed.get(guest.vmid) == STARTED),
             ceph=self.ceph,
             nodes=nodes,
-            kept_off=self._kept_off(facts),
-            locked=self._stale_locks(facts, {guest.vmid for guest in present} if self.ran else set()),
+            kept_off=self._kept_off(cluster),
+            locked=self._stale_locks(cluster, {guest.vmid for guest in present} if self.ran else set()),
             kept=ha.kept if arms else (),
             stay_stopped=ha.stay_stopped if arms else (),
             still_owed=still_owed,
             settled=settled,
-            recorder=self._recorder(facts) if still_owed or settled or held_off else "",
+            recorder=self._recorder(cluster) if still_owed or settled or held_off else "",
             held_off=held_off,
         )
 
-    def _recorder(self, facts: Cluster) -> str:
+    def _recorder(self, cluster: Cluster) -> str:
         """Return the node that writes to /etc/pve. A start first waits until every node can do that."""
-        names = [node.name for node in facts.responding_nodes]
-        writable = [name for name in names if is_pmxcfs_writable(facts, node=name).met] if self.discard else []
+        names = [node.name for node in cluster.responding_nodes]
+        writable = [name for name in names if is_pmxcfs_writable(cluster, node=name).met] if self.discard else []
         return (writable or names)[0]
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         """Name the guests that HA must not move or that are not started, and what could not be compared."""
         lines = [guest.explanation for guest in premise.kept]
         if premise.still_owed:
             lines.append(
                 f"not started, and reported by cluster.status until they run: {listed([*dict(premise.still_owed)])}"
             )
-        return (*lines, *start_checks.doubt_notes(facts, self._excluded_nodes))
+        return (*lines, *start_checks.doubt_notes(cluster, self._excluded_nodes))
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         if outcome.applied:
@@ -313,38 +313,38 @@ class StartCluster(Procedure[Premise]):
             yield remark(f"not started: {gates.format_vmids(vmids)}")
             yield suggest(TaskCall("cluster.status"))
 
-    def _kept_off(self, facts: Cluster) -> tuple[ClusterGuest, ...]:
-        responding, held = {node.name for node in facts.responding_nodes}, self._held_off(facts)
+    def _kept_off(self, cluster: Cluster) -> tuple[ClusterGuest, ...]:
+        responding, held = {node.name for node in cluster.responding_nodes}, self._held_off(cluster)
         return tuple(
             ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "")
-            for guest in facts.guests
+            for guest in cluster.guests
             if guest.vmid in self.kept_off and guest.node in responding and guest.vmid not in held
         )
 
-    def _held_off(self, facts: Cluster) -> tuple[int, ...]:
-        held = owed.held_guests(facts).or_else({})
+    def _held_off(self, cluster: Cluster) -> tuple[int, ...]:
+        held = owed.held_guests(cluster).or_else({})
         return tuple(vmid for vmid in self.kept_off if vmid in held and not held[vmid].released)
 
-    def _stale_locks(self, facts: Cluster, vmids: set[int]) -> tuple[tuple[PlacedGuest, str], ...]:
+    def _stale_locks(self, cluster: Cluster, vmids: set[int]) -> tuple[tuple[PlacedGuest, str], ...]:
         """Return the locks that no task holds. A node without quorum or power could not remove them."""
         removable = _LOCAL_LOCKS if self._excluded_nodes else _LOCAL_LOCKS | _CROSS_NODE_LOCKS
         return tuple(
             (PlacedGuest(guest.vmid, guest.type, guest.node), guest.lock)
-            for guest in facts.guests
+            for guest in cluster.guests
             if guest.vmid in vmids and guest.lock and guest.lock in removable and guest.has_running_task.is_no
         )
 
-    def _wanted(self, facts: Cluster) -> tuple[ClusterGuest, ...]:
-        return () if self.discard else wanted_guests(facts, self.ran)
+    def _wanted(self, cluster: Cluster) -> tuple[ClusterGuest, ...]:
+        return () if self.discard else wanted_guests(cluster, self.ran)
 
-    def _left_out(self, facts: Cluster) -> Mapping[int, LeftOut]:
+    def _left_out(self, cluster: Cluster) -> Mapping[int, LeftOut]:
         """Return the wanted guests that this run does not start."""
         return left_out_guests(
-            facts,
-            self._wanted(facts),
+            cluster,
+            self._wanted(cluster),
             boots=None if self.ran is None else self.boots,
             excluded_nodes=self._excluded_nodes,
-            managed=self._managed(facts),
+            managed=self._managed(cluster),
             accepted=self.accepted,
         )
 
@@ -353,18 +353,18 @@ class StartCluster(Procedure[Premise]):
         ran = {guest.vmid for guest in self.ran or () if managed.get(guest.vmid, STARTED) == STARTED}
         return tuple((vmid, why.reason) for vmid, why in sorted(left_out.items()) if why.stays_owed and vmid in ran)
 
-    def _managed(self, facts: Cluster) -> Mapping[int, str]:
+    def _managed(self, cluster: Cluster) -> Mapping[int, str]:
         """Return the guests that HA manages once it is armed, each with its requested state.
 
         If the HA services were stopped, the resources are ``ignored`` until then, so their recorded states are used.
         """
-        ha = ArmHa().premise(facts)
+        ha = ArmHa().premise(cluster)
         if not self.arms and ha.disarmed:
             return {}
         left_ignored = {guest.vmid for guest in ha.kept if guest.is_ignored}
         before = {guest.vmid: guest.ha.state for guest in self.ran or () if guest.ha is not None}
-        resources = facts.ha.resources.value
-        found = {guest.vmid: resources.get(sid_of(guest)) for guest in facts.guests}
+        resources = cluster.ha.resources.value
+        found = {guest.vmid: resources.get(sid_of(guest)) for guest in cluster.guests}
         states = {vmid: settings_of(resource).state for vmid, resource in found.items() if resource is not None}
         now = {vmid: before.get(vmid, IGNORED) if state == IGNORED else state for vmid, state in states.items()}
         return {vmid: state for vmid, state in now.items() if state != IGNORED and vmid not in left_ignored}

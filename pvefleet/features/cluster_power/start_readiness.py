@@ -23,21 +23,23 @@ from pvefleet.model.verdict import MET, Verdict, first_unmet, unmet
 READS = start_cluster.READS | {STORAGES, SEPARATE_STORAGES, REPLICATION, *missed_shutdown.READS}
 
 
-def is_ready(facts: Cluster, start: StartCluster) -> Verdict:
+def is_ready(cluster: Cluster, start: StartCluster) -> Verdict:
     """Check that all nodes, quorum, Ceph and the storages of the guests are back, unless a guest provides them."""
-    guests = with_provider_levels(facts, start.ran or ())
+    guests = with_provider_levels(cluster, start.ran or ())
     provided = {name for guest in guests for name in guest.serves}
     storages = partial(_are_storages_active, vmids={guest.vmid for guest in guests}, provided=provided)
-    return first_unmet((cluster_checks.cluster_has_formed, *ceph_steps.node_return_checks(start.ceph), storages), facts)
+    return first_unmet(
+        (cluster_checks.cluster_has_formed, *ceph_steps.node_return_checks(start.ceph), storages), cluster
+    )
 
 
-def _are_storages_active(facts: Cluster, *, vmids: set[int], provided: set[str]) -> Verdict:
-    inventory = facts.guest_inventory
+def _are_storages_active(cluster: Cluster, *, vmids: set[int], provided: set[str]) -> Verdict:
+    inventory = cluster.guest_inventory
     if not inventory.known:
         return unmet("the guest list could not be read")
-    storages = {node.name: node[STORAGES].storages.or_none for node in facts.responding_nodes}
+    storages = {node.name: node[STORAGES].storages.or_none for node in cluster.responding_nodes}
     for guest in (guest for guest in inventory.guests if guest.vmid in vmids):
-        needs, found = needs_of(facts, guest), storages.get(guest.node)
+        needs, found = needs_of(cluster, guest), storages.get(guest.node)
         if isinstance(needs, Doubt) or found is None:
             return unmet(f"the storages of guest {guest.vmid} on {guest.node} could not be read")
         if missing := needs.storages - provided - {storage.name for storage in found if storage.status == "active"}:

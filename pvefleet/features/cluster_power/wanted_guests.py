@@ -30,20 +30,20 @@ class LeftOut:
     code: str = ""
 
 
-def wanted_guests(facts: Cluster, ran: Sequence[ClusterGuest] | None) -> tuple[ClusterGuest, ...]:
+def wanted_guests(cluster: Cluster, ran: Sequence[ClusterGuest] | None) -> tuple[ClusterGuest, ...]:
     """Return the guests that *ran* before or, if that is unknown, have ``onboot: 1``; and those still owed a start."""
     if ran is None:
-        ran = [_cluster_guest(guest) for guest in facts.guests if autostart.starts_with_node(guest)]
-    wanted = {guest.vmid: guest for guest in ran if not site_held_for(facts, guest.vmid)}
-    guests = facts.guests_by_vmid
-    for vmid, debt in owed.owed_guests(facts).or_else({}).items():
+        ran = [_cluster_guest(guest) for guest in cluster.guests if autostart.starts_with_node(guest)]
+    wanted = {guest.vmid: guest for guest in ran if not site_held_for(cluster, guest.vmid)}
+    guests = cluster.guests_by_vmid
+    for vmid, debt in owed.owed_guests(cluster).or_else({}).items():
         if isinstance(debt, OwedStart) and vmid in guests:
             wanted[vmid] = replace(wanted.get(vmid) or _cluster_guest(guests[vmid]), node=guests[vmid].node)
     return tuple(wanted.values())
 
 
 def left_out_guests(
-    facts: Cluster,
+    cluster: Cluster,
     wanted: Sequence[ClusterGuest],
     *,
     boots: Mapping[str, str] | None,
@@ -59,8 +59,8 @@ def left_out_guests(
         managed: the guests that HA starts, on whichever node.
         accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
-    guests, left_out = facts.guests_by_vmid, {}
-    stopped = () if boots is None else owed.stopped_after_start(facts, _marker_times(facts, boots))
+    guests, left_out = cluster.guests_by_vmid, {}
+    stopped = () if boots is None else owed.stopped_after_start(cluster, _marker_times(cluster, boots))
     for guest in wanted:
         now = guests.get(guest.vmid)
         if now is None:
@@ -74,16 +74,16 @@ def left_out_guests(
         elif now.node != guest.node and guest.vmid not in managed:
             reason = f"the guest was moved to {now.node} after the shutdown"
             left_out[guest.vmid] = LeftOut(reason, stays_owed=now.state is not GuestState.RUNNING)
-    for finding in start_checks.data_findings(facts, [guest.vmid for guest in wanted if guest.vmid not in left_out]):
+    for finding in start_checks.data_findings(cluster, [guest.vmid for guest in wanted if guest.vmid not in left_out]):
         if f"{finding.code}:{finding.subject}" not in accepted:
             left_out[int(finding.subject)] = LeftOut(finding.message, stays_owed=True, code=finding.code)
     return left_out
 
 
-def _marker_times(facts: Cluster, boots: Mapping[str, str]) -> Mapping[str, float]:
+def _marker_times(cluster: Cluster, boots: Mapping[str, str]) -> Mapping[str, float]:
     """Return when the shutdown began by each node's clock, so that the shutdown's own tasks do not count."""
     times: dict[str, float] = {}
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         machine, marker = node.machine.or_none, marker_of(node)
         has_rebooted = machine is not None and boots.get(node.name, machine.boot_id) != machine.boot_id
         # Each attempt at the start renews the marker. After a reboot, the boot time is enough.

@@ -20,14 +20,14 @@ _LINK_TIMER_FIX_VERSION = (3, 1, 10)
 """The first corosync version that adjusts the link timers to a new token timeout in the same reload."""
 
 
-def rollback_states(facts: Cluster) -> dict[str, FallbackFacts | None]:
+def rollback_states(cluster: Cluster) -> dict[str, FallbackFacts | None]:
     """Return the state of the rollback timer on each node; None if it could not be read."""
-    return {node.name: node[FALLBACK].or_none for node in facts.nodes}
+    return {node.name: node[FALLBACK].or_none for node in cluster.nodes}
 
 
-def leftover_findings(facts: Cluster) -> Iterator[Finding]:
+def leftover_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node on which the rollback of another change is still armed or running."""
-    for name, state in rollback_states(facts).items():
+    for name, state in rollback_states(cluster).items():
         if state is not None and (state.armed or state.is_running):
             when = (
                 f"its timer fires in {state.seconds_left:.0f} s"
@@ -38,9 +38,11 @@ def leftover_findings(facts: Cluster) -> Iterator[Finding]:
             yield OTHER_ROLLBACK_PENDING.finding(name, message)
 
 
-def corosync_versions(facts: Cluster) -> dict[str, str]:
-    """Return the corosync version of each node on which it could be read. *facts* must include HEALTH."""
-    by_node = {node.name: node[HEALTH].corosync_version.or_none for node in facts.responding_nodes if node.has(HEALTH)}
+def corosync_versions(cluster: Cluster) -> dict[str, str]:
+    """Return the corosync version of each node on which it could be read. The facts must include HEALTH."""
+    by_node = {
+        node.name: node[HEALTH].corosync_version.or_none for node in cluster.responding_nodes if node.has(HEALTH)
+    }
     return {name: version for name, version in by_node.items() if version}
 
 
@@ -57,18 +59,18 @@ def version_findings(cluster: str, by_node: Mapping[str, str]) -> Iterator[Findi
         yield RELOAD_ACROSS_VERSIONS.finding(cluster, message, evidence, node=node_with_oldest_version(by_node))
 
 
-def watchdog_findings(facts: Cluster, kind: Kind) -> Iterator[Finding]:
+def watchdog_findings(cluster: Cluster, kind: Kind) -> Iterator[Finding]:
     """Yield a finding for each node whose watchdog is armed or unknown, unless HA is disarmed on all nodes."""
-    if not cluster_health.is_ha_disarmed(facts).met:
-        for name in cluster_health.armed_nodes(facts):
-            yield kind.finding(name, cluster_health.describe_watchdog(facts, name))
+    if not cluster_health.is_ha_disarmed(cluster).met:
+        for name in cluster_health.armed_nodes(cluster):
+            yield kind.finding(name, cluster_health.describe_watchdog(cluster, name))
 
 
-def staged_or_written(facts: Cluster, *, later: Sequence[str]) -> Verdict:
+def staged_or_written(cluster: Cluster, *, later: Sequence[str]) -> Verdict:
     """Check that every node has staged the first SHA-256 digest in *later*, or that one of them is already written."""
-    if conf_is_written(facts, digests=later).met:
+    if conf_is_written(cluster, digests=later).met:
         return MET
-    for name, state in rollback_states(facts).items():
+    for name, state in rollback_states(cluster).items():
         if state is None:
             return unmet(f"could not determine whether the new corosync.conf is staged on {name}")
         if state.new != later[0]:
@@ -76,9 +78,9 @@ def staged_or_written(facts: Cluster, *, later: Sequence[str]) -> Verdict:
     return MET
 
 
-def staged_conf_is_valid(facts: Cluster) -> Verdict:
+def staged_conf_is_valid(cluster: Cluster) -> Verdict:
     """Check that corosync on every node has validated the staged configuration."""
-    for name, state in rollback_states(facts).items():
+    for name, state in rollback_states(cluster).items():
         if state is None or not state.test:
             return unmet(f"the new corosync.conf has not been validated on {name}")
         if state.test != "ok":
@@ -86,16 +88,18 @@ def staged_conf_is_valid(facts: Cluster) -> Verdict:
     return MET
 
 
-def armed_or_written(facts: Cluster, *, version: int, seconds: float, later: Sequence[str]) -> Verdict:
+def armed_or_written(cluster: Cluster, *, version: int, seconds: float, later: Sequence[str]) -> Verdict:
     """Check that :func:`rollback_is_armed` passes, or that one of the SHA-256 digests in *later* is already written."""
     return (
-        MET if conf_is_written(facts, digests=later).met else rollback_is_armed(facts, version=version, seconds=seconds)
+        MET
+        if conf_is_written(cluster, digests=later).met
+        else rollback_is_armed(cluster, version=version, seconds=seconds)
     )
 
 
-def rollback_is_armed(facts: Cluster, *, version: int, seconds: float) -> Verdict:
+def rollback_is_armed(cluster: Cluster, *, version: int, seconds: float) -> Verdict:
     """Check that the rollback timer for *version* is armed on every node, with at least *seconds* remaining."""
-    for name, state in rollback_states(facts).items():
+    for name, state in rollback_states(cluster).items():
         if state is None:
             return unmet(f"could not determine whether the corosync.conf rollback timer is armed on {name}")
         if state.version != version or not state.armed:
@@ -108,9 +112,9 @@ def rollback_is_armed(facts: Cluster, *, version: int, seconds: float) -> Verdic
     return MET
 
 
-def no_rollback_running(facts: Cluster) -> Verdict:
+def no_rollback_running(cluster: Cluster) -> Verdict:
     """Check that no rollback is running on any node."""
-    for name, state in rollback_states(facts).items():
+    for name, state in rollback_states(cluster).items():
         if state is None:
             return unmet(f"could not determine whether a corosync.conf rollback is running on {name}")
         if state.is_running:
@@ -118,9 +122,9 @@ def no_rollback_running(facts: Cluster) -> Verdict:
     return MET
 
 
-def rollback_is_removed(facts: Cluster) -> Verdict:
+def rollback_is_removed(cluster: Cluster) -> Verdict:
     """Check that every node confirms that the rollback timer and its files are removed."""
-    for name, state in rollback_states(facts).items():
+    for name, state in rollback_states(cluster).items():
         if state is None:
             return unmet(f"could not confirm that the corosync.conf rollback timer was removed from {name}")
         if not state.is_removed:
@@ -129,12 +133,12 @@ def rollback_is_removed(facts: Cluster) -> Verdict:
     return MET
 
 
-def conf_is_written(facts: Cluster, *, digests: Collection[str], rollback_digest: str = "") -> Verdict:
+def conf_is_written(cluster: Cluster, *, digests: Collection[str], rollback_digest: str = "") -> Verdict:
     """Check that /etc/pve/corosync.conf has one of the SHA-256 *digests* on every responding node.
 
     *rollback_digest* is the digest of the file that the automatic rollback writes, or empty to treat it like any other.
     """
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         record = node.conf_cluster_file.value
         if record.digest == rollback_digest and rollback_digest not in digests:
             version = record.conf.config_version
@@ -147,15 +151,15 @@ def conf_is_written(facts: Cluster, *, digests: Collection[str], rollback_digest
             return unmet(
                 f"/etc/pve/corosync.conf on {node.name} does not have the expected content (version {version})"
             )
-    return MET if facts.responding_nodes else unmet("no node could be read")
+    return MET if cluster.responding_nodes else unmet("no node could be read")
 
 
-def all_run_version(facts: Cluster, *, version: int) -> Verdict:
+def all_run_version(cluster: Cluster, *, version: int) -> Verdict:
     """Check that all nodes have the same configuration, run *version*, and see every member running *version*."""
-    consistent = cluster_health.all_run_same_config(facts)
+    consistent = cluster_health.all_run_same_config(cluster)
     if not consistent.met:
         return consistent
-    for node in facts.nodes:
+    for node in cluster.nodes:
         cmap = node.cmap.or_none
         if cmap is None or cmap.int("totem.config_version") != version:
             return unmet(f"corosync on {node.name} is not running config version {version}")
@@ -167,32 +171,32 @@ def all_run_version(facts: Cluster, *, version: int) -> Verdict:
     return MET
 
 
-def links_are_connected(facts: Cluster, *, links: Collection[int]) -> Verdict:
+def links_are_connected(cluster: Cluster, *, links: Collection[int]) -> Verdict:
     """Check that *links* are connected between all nodes, as seen from both ends."""
-    rows = [row for row in link_rows(facts, facts.membership) if row.link in links]
+    rows = [row for row in link_rows(cluster, cluster.membership) if row.link in links]
     if not rows or {row.link for row in rows} != set(links):
         wanted = ", ".join(f"link {link}" for link in sorted(links))
         return unmet(f"not all nodes have corosync {wanted}" if wanted else "no other corosync link would remain")
     return cluster_health.are_links_connected(rows)
 
 
-def pmxcfs_writable_on_all(facts: Cluster) -> Verdict:
+def pmxcfs_writable_on_all(cluster: Cluster) -> Verdict:
     """Check that pmxcfs is writable on every node."""
-    verdicts = (cluster_health.is_pmxcfs_writable(facts, node=node.name) for node in facts.nodes)
+    verdicts = (cluster_health.is_pmxcfs_writable(cluster, node=node.name) for node in cluster.nodes)
     return next((verdict for verdict in verdicts if not verdict.met), MET)
 
 
-def disk_space_on_all(facts: Cluster) -> Verdict:
+def disk_space_on_all(cluster: Cluster) -> Verdict:
     """Check that every node has free disk space. A node with a full disk would keep the old corosync.conf."""
-    verdicts = (cluster_health.has_space_for_corosync(facts, node=node.name) for node in facts.nodes)
+    verdicts = (cluster_health.has_space_for_corosync(cluster, node=node.name) for node in cluster.nodes)
     return next((verdict for verdict in verdicts if not verdict.met), MET)
 
 
-def watchdogs_allow_change(facts: Cluster, *, code: str, accepted: Sequence[str], node: str = "") -> Verdict:
+def watchdogs_allow_change(cluster: Cluster, *, code: str, accepted: Sequence[str], node: str = "") -> Verdict:
     """Check that HA is disarmed everywhere, or that *code* is accepted for each armed node (only *node*, if given)."""
-    if cluster_health.is_ha_disarmed(facts).met:
+    if cluster_health.is_ha_disarmed(cluster).met:
         return MET
-    for name in cluster_health.armed_nodes(facts):
+    for name in cluster_health.armed_nodes(cluster):
         if node in ("", name) and f"{code}:{name}" not in accepted:
-            return unmet(cluster_health.describe_watchdog(facts, name))
+            return unmet(cluster_health.describe_watchdog(cluster, name))
     return MET

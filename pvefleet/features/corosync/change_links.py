@@ -48,28 +48,28 @@ class _LinkChange(Procedure[writing.ConfChangePremise]):
     accepted: tuple[str, ...] = ()
     disarm_ha: bool = False
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the findings that would leave a node without a link, and the nodes whose watchdog stays armed."""
-        yield from change_checks.leftover_findings(facts)
-        record = facts.corosync_conf
+        yield from change_checks.leftover_findings(cluster)
+        record = cluster.corosync_conf
         if record is not None:
-            yield from self._link_findings(record.conf, collect_link_facts(facts, self.asked))
-            yield from self._token_findings(record.conf, facts)
+            yield from self._link_findings(record.conf, collect_link_facts(cluster, self.asked))
+            yield from self._token_findings(record.conf, cluster)
         if self.disarm_ha:
-            yield from disarm_steps.disarm_findings(facts)
+            yield from disarm_steps.disarm_findings(cluster)
         else:
-            yield from change_checks.watchdog_findings(facts, LINK_CHANGE_WATCHDOG_ARMED)
+            yield from change_checks.watchdog_findings(cluster, LINK_CHANGE_WATCHDOG_ARMED)
 
-    def premise(self, facts: Cluster) -> writing.ConfChangePremise:
+    def premise(self, cluster: Cluster) -> writing.ConfChangePremise:
         """Return the new corosync.conf contents."""
-        record = facts.corosync_conf
+        record = cluster.corosync_conf
         if record is None:
             raise Refused("corosync.conf could not be read from any node")
         # Continue from the highest config_version that any node has in a file or at runtime.
-        conf = with_version(record.conf, next_version(writing.versions_seen(facts)) - 1)
+        conf = with_version(record.conf, next_version(writing.versions_seen(cluster)) - 1)
         try:
             return writing.conf_change_premise(
-                facts, self._edits(conf), disarms=self.disarm_ha and disarm_steps.must_disarm_ha(facts)
+                cluster, self._edits(conf), disarms=self.disarm_ha and disarm_steps.must_disarm_ha(cluster)
             )
         except (ParseError, ValueError) as error:
             raise Refused(f"cannot {self.summary}: {error}") from error
@@ -78,15 +78,15 @@ class _LinkChange(Procedure[writing.ConfChangePremise]):
         steps = writing.conf_change_steps(premise, accepted=self.accepted, guarded=True)
         yield Lane(disarm_steps.with_ha_disarmed(steps, through=premise.editor if premise.disarms else ""))
 
-    def plan_details(self, premise: writing.ConfChangePremise | None, facts: Cluster) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: writing.ConfChangePremise | None, cluster: Cluster) -> Details:  # noqa: ARG002
         return Details(diff=tuple(line for edit in premise.edits for line in edit.diff) if premise else ())
 
-    def _token_findings(self, conf: CorosyncConf, facts: Cluster) -> Iterator[Finding]:
+    def _token_findings(self, conf: CorosyncConf, cluster: Cluster) -> Iterator[Finding]:
         try:
             planned = self._edits(conf)
         except (ParseError, ValueError):
             return  # the other findings explain why the change is impossible
-        yield from token_findings(conf, read(planned[-1].text), ha_managed=facts.ha.has_resources)
+        yield from token_findings(conf, read(planned[-1].text), ha_managed=cluster.ha.has_resources)
 
     def _link_findings(self, conf: CorosyncConf, world: LinkFacts) -> Iterator[Finding]:
         raise NotImplementedError
@@ -120,27 +120,27 @@ class AddLink(_LinkChange):
     def summary(self) -> str:
         return f"add corosync link {self.link}"
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        record = facts.corosync_conf
-        if record is None or not is_split_without_quorum(facts):
-            fix = reconnect_checks.forced_quorum_fix(facts)
-            for finding in _LinkChange.findings(self, facts):
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        record = cluster.corosync_conf
+        if record is None or not is_split_without_quorum(cluster):
+            fix = reconnect_checks.forced_quorum_fix(cluster)
+            for finding in _LinkChange.findings(self, cluster):
                 yield finding.with_advice(fix) if fix and finding.code == NODE_WOULD_LOSE_ALL_LINKS else finding
             return
         addresses = _with_defaults(record.conf, self.usual, self.addresses)
-        yield from change_checks.leftover_findings(facts)
+        yield from change_checks.leftover_findings(cluster)
         yield from link_findings.new_link_findings(
-            record.conf, self.link, addresses, collect_link_facts(facts, self.asked)
+            record.conf, self.link, addresses, collect_link_facts(cluster, self.asked)
         )
-        yield from self._token_findings(record.conf, facts)
-        yield from reconnect_checks.risk_findings(facts)
+        yield from self._token_findings(record.conf, cluster)
+        yield from reconnect_checks.risk_findings(cluster)
 
-    def late_findings(self, facts: Cluster) -> Iterator[Finding]:
-        return reconnect_checks.risk_findings(facts)
+    def late_findings(self, cluster: Cluster) -> Iterator[Finding]:
+        return reconnect_checks.risk_findings(cluster)
 
-    def premise(self, facts: Cluster) -> writing.ConfChangePremise:
-        premise, record = _LinkChange.premise(self, facts), facts.corosync_conf
-        return reconnect_premise(premise, record.conf) if record and is_split_without_quorum(facts) else premise
+    def premise(self, cluster: Cluster) -> writing.ConfChangePremise:
+        premise, record = _LinkChange.premise(self, cluster), cluster.corosync_conf
+        return reconnect_premise(premise, record.conf) if record and is_split_without_quorum(cluster) else premise
 
     def lanes(self, premise: writing.ConfChangePremise) -> Iterator[Lane]:
         if premise.without_quorum:
@@ -148,7 +148,7 @@ class AddLink(_LinkChange):
         else:
             yield from _LinkChange.lanes(self, premise)
 
-    def impact(self, premise: writing.ConfChangePremise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: writing.ConfChangePremise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         if not premise.without_quorum:
             return ()
         return (f"the nodes regain quorum over link {self.link}; after that, the run cannot be undone",)

@@ -65,14 +65,14 @@ _TIMERS = {
 _LINK_TIMERS = {"ping_timeout": "ms", "ping_interval": "ms", "pong_count": ""}
 
 
-def corosync_report(facts: Cluster) -> CorosyncReport:
-    """Build the report. If *facts* include HA, the timers are also checked against HA's time limit."""
-    members = facts.membership
-    record = facts.corosync_conf
-    drift = drift_rows(facts)
-    findings = _findings(facts, members, record, drift)
+def corosync_report(cluster: Cluster) -> CorosyncReport:
+    """Build the report. If the facts include HA, the timers are also checked against HA's time limit."""
+    members = cluster.membership
+    record = cluster.corosync_conf
+    drift = drift_rows(cluster)
+    findings = _findings(cluster, members, record, drift)
     return CorosyncReport(
-        **common_fields(facts, findings),
+        **common_fields(cluster, findings),
         config_version=record.conf.config_version if record else None,
         settings=tuple(
             Setting(key, value)
@@ -83,10 +83,10 @@ def corosync_report(facts: Cluster) -> CorosyncReport:
             MemberRow(peer.name, peer.nodeid, peer.votes, tuple(LinkAddress(*link) for link in peer.addresses))
             for peer in members.peers
         ),
-        copies=tuple(_copy_row(node) for node in facts.nodes),
+        copies=tuple(_copy_row(node) for node in cluster.nodes),
         drift=drift,
-        timers=tuple(_timer_rows(facts, record.conf if record else None)),
-        times=_or_none(lambda: cluster_timers(facts)),
+        timers=tuple(_timer_rows(cluster, record.conf if record else None)),
+        times=_or_none(lambda: cluster_timers(cluster)),
     )
 
 
@@ -124,10 +124,10 @@ def _note(node: ClusterNode) -> str:
     return ""
 
 
-def _timer_rows(facts: Cluster, conf: CorosyncConf | None) -> Iterator[TimerRow]:
+def _timer_rows(cluster: Cluster, conf: CorosyncConf | None) -> Iterator[TimerRow]:
     running_timers = {
         node.name: node_timers
-        for node in facts.responding_nodes
+        for node in cluster.responding_nodes
         if node.cmap.or_none and (node_timers := running(node.cmap.value))
     }
     expected = _or_none(lambda: configured_timers(conf)) if conf else None
@@ -187,23 +187,23 @@ def _link_origin(name: str, interface: Section, number: int) -> tuple[Origin, st
 
 
 def _findings(
-    facts: Cluster, members: Membership, record: ConfFile | None, drift: tuple[DriftRow, ...]
+    cluster: Cluster, members: Membership, record: ConfFile | None, drift: tuple[DriftRow, ...]
 ) -> Iterator[Finding]:
-    yield from quorum_findings(facts, members)
-    yield from unreachable_node_findings(facts, members)
-    yield from corosync_findings(facts)
-    yield from (finding for finding in node_findings(facts) if finding.code.startswith(_NODE_CODE_PREFIXES))
-    yield from config_findings(facts, members)
-    yield from _content_findings(facts)
-    yield from _rejected_reload_findings(facts)
-    yield from _drift_findings(facts, drift)
+    yield from quorum_findings(cluster, members)
+    yield from unreachable_node_findings(cluster, members)
+    yield from corosync_findings(cluster)
+    yield from (finding for finding in node_findings(cluster) if finding.code.startswith(_NODE_CODE_PREFIXES))
+    yield from config_findings(cluster, members)
+    yield from _content_findings(cluster)
+    yield from _rejected_reload_findings(cluster)
+    yield from _drift_findings(cluster, drift)
     if record is not None:
-        yield from _timer_findings(facts, record.conf)
+        yield from _timer_findings(cluster, record.conf)
 
 
-def _content_findings(facts: Cluster) -> Iterator[Finding]:
+def _content_findings(cluster: Cluster) -> Iterator[Finding]:
     digests: dict[int, dict[str, list[str]]] = {}
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         for reading in (node.conf_cluster_file, node.conf_running_file):
             if reading.is_read:
                 files_by_digest = digests.setdefault(reading.value.conf.config_version, {})
@@ -212,27 +212,27 @@ def _content_findings(facts: Cluster) -> Iterator[Finding]:
         if len(contents) > 1:
             evidence = [f"{digest[:12]}…: {', '.join(files)}" for digest, files in contents.items()]
             message = f"{len(contents)} different corosync.conf files have the same config_version {version}"
-            yield SAME_VERSION_OTHER_CONTENT.finding(facts.cluster or facts.here or "cluster", message, evidence)
+            yield SAME_VERSION_OTHER_CONTENT.finding(cluster.name or cluster.here or "cluster", message, evidence)
 
 
-def _rejected_reload_findings(facts: Cluster) -> Iterator[Finding]:
+def _rejected_reload_findings(cluster: Cluster) -> Iterator[Finding]:
     nodes_by_evidence: dict[tuple[str, ...], list[str]] = {}
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         if _reload_result(node) is Reload.REFUSED and node.cmap.is_read:
             reason = node.cmap.value.get("config.reload_error_message")
             status = f"config.reload_status is {node.cmap.value.get('config.reload_status')}"
             nodes_by_evidence.setdefault((status, reason) if reason else (status,), []).append(node.name)
     for evidence, names in nodes_by_evidence.items():
         yield _finding_for_nodes(
-            facts, RELOAD_REJECTED, names, "corosync on {} rejected the last configuration reload", evidence
+            cluster, RELOAD_REJECTED, names, "corosync on {} rejected the last configuration reload", evidence
         )
 
 
-def _drift_findings(facts: Cluster, drift: tuple[DriftRow, ...]) -> Iterator[Finding]:
+def _drift_findings(cluster: Cluster, drift: tuple[DriftRow, ...]) -> Iterator[Finding]:
     """Yield drift that a version mismatch does not explain. Version mismatches have their own findings."""
     behind = {
         node.name
-        for node in facts.responding_nodes
+        for node in cluster.responding_nodes
         if node.conf_running_file.or_none
         and node.conf_running_file.value.conf.config_version != running_config_version(node)
     }
@@ -254,18 +254,18 @@ def _drift_findings(facts: Cluster, drift: tuple[DriftRow, ...]) -> Iterator[Fin
             if waits is not Waits.RELOAD or name not in behind:
                 nodes_by_evidence.setdefault(tuple(lines), []).append(name)
         for evidence, names in nodes_by_evidence.items():
-            yield _finding_for_nodes(facts, kind, names, template, evidence)
+            yield _finding_for_nodes(cluster, kind, names, template, evidence)
     late = sorted({name for row in drift if row.waits is Waits.NEXT_RELOAD for name in row.nodes})
     if late:
         message = "the corosync link timers on {} are outdated until the next configuration reload"
-        yield _finding_for_nodes(facts, LINK_TIMERS_NEED_RELOAD, late, message, ())
+        yield _finding_for_nodes(cluster, LINK_TIMERS_NEED_RELOAD, late, message, ())
 
 
 def _finding_for_nodes(
-    facts: Cluster, kind: Kind, names: Sequence[str], message: str, evidence: tuple[str, ...]
+    cluster: Cluster, kind: Kind, names: Sequence[str], message: str, evidence: tuple[str, ...]
 ) -> Finding:
     """Return one finding for all of *names*. Its subject is the node if there is only one, otherwise the cluster."""
-    subject = names[0] if len(names) == 1 else facts.cluster or "cluster"
+    subject = names[0] if len(names) == 1 else cluster.name or "cluster"
     return kind.finding(subject, message.format(", ".join(names)), evidence, node=names[0])
 
 
@@ -273,10 +273,10 @@ def _display_value(value: str | None) -> str:
     return "not set" if value is None else value
 
 
-def _timer_findings(facts: Cluster, conf: CorosyncConf) -> Iterator[Finding]:
-    subject = facts.cluster or conf.cluster_name
+def _timer_findings(cluster: Cluster, conf: CorosyncConf) -> Iterator[Finding]:
+    subject = cluster.name or conf.cluster_name
     yield from syntax_findings(conf, subject)
-    used = facts.has(HA) and facts.ha.has_resources
+    used = cluster.has(HA) and cluster.ha.has_resources
     yield from timer_or_syntax_findings(conf, subject, len(conf.nodes), used, one_more=False)
 
 

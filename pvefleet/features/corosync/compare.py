@@ -92,18 +92,18 @@ class _Partition:
         return self.database.last.version, self.database.last.at, self.main
 
 
-def compare_report(facts: Cluster) -> CompareReport:
+def compare_report(cluster: Cluster) -> CompareReport:
     """Return which side would win and what would be lost if all responding nodes reconnected now."""
-    members = facts.membership
-    sides = sorted(_sides(facts, members), key=lambda side: side.rank, reverse=True)
+    members = cluster.membership
+    sides = sorted(_sides(cluster, members), key=lambda side: side.rank, reverse=True)
     shown = tuple(_side_row(side, sides[0]) for side in sides)
     findings = [
         *_findings(sides, shown),
-        *([live_state_finding(facts)] if facts.is_config_only else []),
-        *([] if facts.here else unreachable_node_findings(facts, members)),
-        *_unanswered(facts),
+        *([live_state_finding(cluster)] if cluster.is_config_only else []),
+        *([] if cluster.here else unreachable_node_findings(cluster, members)),
+        *_unanswered(cluster),
     ]
-    return CompareReport(**common_fields(facts, findings), sides=shown)
+    return CompareReport(**common_fields(cluster, findings), sides=shown)
 
 
 def lost_changes(winner: Database, loser: Database) -> tuple[Undone, ...]:
@@ -141,10 +141,10 @@ def _by_identity(database: Database) -> Mapping[str, tuple[str, LastWrite]]:
     }
 
 
-def _sides(facts: Cluster, members: Membership) -> Iterator[_Partition]:
-    record = facts.corosync_conf
+def _sides(cluster: Cluster, members: Membership) -> Iterator[_Partition]:
+    record = cluster.corosync_conf
     groups: dict[int | str, list[tuple[ClusterNode, Database]]] = {}
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         database = node[DATABASE].or_none
         if database is None or in_no_cluster(node) or was_removed(node, record):
             continue
@@ -195,7 +195,7 @@ def _describe_change(change: Undone) -> str:
     return f"{change.path}: written {change.at.replace('+00:00', 'Z')}"
 
 
-def _unanswered(facts: Cluster) -> Iterator[Finding]:
-    for node in facts.responding_nodes:
+def _unanswered(cluster: Cluster) -> Iterator[Finding]:
+    for node in cluster.responding_nodes:
         if node.has(DATABASE) and not in_no_cluster(node):
             yield from unread_source_findings(node, (node[DATABASE],))

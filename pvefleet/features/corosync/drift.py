@@ -85,18 +85,18 @@ def flatten_cmap(cmap: CmapDump) -> dict[str, str]:
     return settings
 
 
-def drift_rows(facts: Cluster) -> tuple[DriftRow, ...]:
+def drift_rows(cluster: Cluster) -> tuple[DriftRow, ...]:
     """Return each setting that differs between the newest configuration, a node's file and its running corosync.
 
     Nodes with the same difference share a row. A node that could not be read has no rows.
     """
-    record = facts.corosync_conf
+    record = cluster.corosync_conf
     if record is None:
         return ()
     wanted = flatten_conf(record.conf)
     rows: dict[tuple[str, Waits, str | None, str | None, str | None], list[str]] = {}
-    unread_keys = _SETTINGS_KEYS if SETTINGS.name in facts.not_recorded else ()
-    for node in facts.responding_nodes:
+    unread_keys = _SETTINGS_KEYS if SETTINGS.name in cluster.not_recorded else ()
+    for node in cluster.responding_nodes:
         for key, waits, local, runtime in _node_drift(node, wanted):
             if waits is not Waits.COPY and runtime is None and key.startswith(unread_keys):
                 continue

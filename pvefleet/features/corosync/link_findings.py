@@ -62,10 +62,10 @@ class LinkFacts(AddressProbe):
     names: Mapping[str, str]
 
 
-def collect_link_facts(facts: Cluster, probe: AddressProbe) -> LinkFacts:
+def collect_link_facts(cluster: Cluster, probe: AddressProbe) -> LinkFacts:
     """Combine the probe results *probe* with the current link states."""
-    names = facts.names.inventory_names
-    rows = link_rows(facts, facts.membership)
+    names = cluster.names.inventory_names
+    rows = link_rows(cluster, cluster.membership)
     return LinkFacts(probe.configured, probe.answered, probe.versions, rows, names)
 
 

@@ -29,16 +29,16 @@ _AWAIT_RESET = (
 )
 
 
-def risk_findings(facts: Cluster) -> Iterator[Finding]:
+def risk_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the nodes that are about to reset, and the partitions that would lose changes or guests."""
-    armed = cluster_health.armed_nodes(facts)
-    for node in facts.responding_nodes:
+    armed = cluster_health.armed_nodes(cluster)
+    for node in cluster.responding_nodes:
         if node.name in armed and not node.is_known_quorate:
-            message = cluster_health.describe_watchdog(facts, node.name)
+            message = cluster_health.describe_watchdog(cluster, node.name)
             yield LINK_CHANGE_WATCHDOG_ARMED.finding(node.name, message, fix=_AWAIT_RESET)
-    sides = compare_report(facts).sides
+    sides = compare_report(cluster).sides
     for side in sides[1:]:
-        before, after = _owners(facts, side.nodes[0]) or {}, _owners(facts, sides[0].nodes[0]) or {}
+        before, after = _owners(cluster, side.nodes[0]) or {}, _owners(cluster, sides[0].nodes[0]) or {}
         losses = {
             "changes that are lost": [change.path for change in side.undone],
             "guests that get another owner": [
@@ -50,24 +50,24 @@ def risk_findings(facts: Cluster) -> Iterator[Finding]:
             yield RECONNECTION_DISCARDS_CHANGES.finding(side.nodes[0], message, evidence)
 
 
-def risks_are_accepted(facts: Cluster, *, accepted: Collection[str]) -> Verdict:
+def risks_are_accepted(cluster: Cluster, *, accepted: Collection[str]) -> Verdict:
     """Check that every copy of /etc/pve was read, and that all of :func:`risk_findings` are *accepted*."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         if not node[DATABASE].is_read or not node.known_guests.is_read:
             return unmet(f"the copy of /etc/pve on {node.name} could not be read, and may have diverged")
-    for finding in risk_findings(facts):
+    for finding in risk_findings(cluster):
         if (key := f"{finding.code}:{finding.subject}") not in accepted:
             return unmet(f"{finding.message} ({key})")
     return MET
 
 
-def guests_run_on_their_owners(facts: Cluster) -> Verdict:
+def guests_run_on_their_owners(cluster: Cluster) -> Verdict:
     """Check that the prevailing /etc/pve assigns each running guest to its node. Otherwise, it could start twice."""
-    sides = compare_report(facts).sides
+    sides = compare_report(cluster).sides
     if len(sides) == 1:
         return MET
-    owners = _owners(facts, sides[0].nodes[0]) if sides else None
-    for node in facts.responding_nodes:
+    owners = _owners(cluster, sides[0].nodes[0]) if sides else None
+    for node in cluster.responding_nodes:
         processes = node.guest_processes.or_none
         if processes is None or owners is None:
             return unmet(f"could not determine whether {node.name} runs a guest of another node")
@@ -80,39 +80,39 @@ def guests_run_on_their_owners(facts: Cluster) -> Verdict:
     return MET
 
 
-def quorum_is_not_forced(facts: Cluster) -> Verdict:
+def quorum_is_not_forced(cluster: Cluster) -> Verdict:
     """Check that no minority can write to /etc/pve. A reload would also end its forced quorum."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         if not node.quorum.is_read or not node.pmxcfs.is_read:
             return unmet(f"corosync or pmxcfs on {node.name} is not responding")
-        if _has_forced_quorum(facts, node):
+        if _has_forced_quorum(cluster, node):
             return unmet(f"quorum is forced on {node.name}")
         if node.pmxcfs.value.writable and not node.is_known_quorate:
             return unmet(f"/etc/pve on {node.name} is writable without quorum; pmxcfs may be in local mode")
     return MET
 
 
-def _has_forced_quorum(facts: Cluster, node: ClusterNode) -> bool:
-    status, votes = node.quorum.or_none, configured_votes(facts) or 0
+def _has_forced_quorum(cluster: Cluster, node: ClusterNode) -> bool:
+    status, votes = node.quorum.or_none, configured_votes(cluster) or 0
     return bool(status and status.quorate and status.expected_votes < votes and 2 * status.total_votes <= votes)
 
 
-def forced_quorum_fix(facts: Cluster) -> Fix:
+def forced_quorum_fix(cluster: Cluster) -> Fix:
     """Return how to end a forced quorum, if that is all that keeps a new link from reconnecting the nodes."""
-    forced = [node.name for node in facts.responding_nodes if _has_forced_quorum(facts, node)]
-    if not forced or len(facts.membership.partitions) < 2 or not cluster_health.all_nodes_responded(facts).met:
+    forced = [node.name for node in cluster.responding_nodes if _has_forced_quorum(cluster, node)]
+    if not forced or len(cluster.membership.partitions) < 2 or not cluster_health.all_nodes_responded(cluster).met:
         return ()
     text = f"End the forced quorum, which leaves guests running, and then add the link. Run on {forced[0]}"
     reload = native_step(text, "corosync-cfgtool -R", node=forced[0])
-    if armed := [name for name in cluster_health.armed_nodes(facts) if name in forced]:
+    if armed := [name for name in cluster_health.armed_nodes(cluster) if name in forced]:
         stop = f"Stop pve-ha-lrm and then pve-ha-crm on {listed(armed)} until the link works, to avoid a watchdog reset"
         return manual_step(stop), reload
     return (reload,)
 
 
-def no_node_is_quorate(facts: Cluster) -> Verdict:
+def no_node_is_quorate(cluster: Cluster) -> Verdict:
     """Check that every node reports that it has no quorum to lose."""
-    for node in facts.nodes:
+    for node in cluster.nodes:
         if not node.quorum.is_read:
             return unmet(f"could not determine whether {node.name} is quorate")
         if node.quorum.value.quorate:
@@ -120,9 +120,9 @@ def no_node_is_quorate(facts: Cluster) -> Verdict:
     return MET
 
 
-def local_files_match(facts: Cluster, *, digests: Collection[str], loaded: bool = False) -> Verdict:
+def local_files_match(cluster: Cluster, *, digests: Collection[str], loaded: bool = False) -> Verdict:
     """Check that each node's own corosync.conf has one of the SHA-256 *digests*, and with *loaded*, is running."""
-    for node in facts.nodes:
+    for node in cluster.nodes:
         file = node.conf_running_file.value
         version = file.conf.config_version
         if file.digest not in digests:
@@ -132,6 +132,6 @@ def local_files_match(facts: Cluster, *, digests: Collection[str], loaded: bool 
     return MET
 
 
-def _owners(facts: Cluster, node: str) -> dict[int, str] | None:
-    guests = guest_list_of(facts, node)
+def _owners(cluster: Cluster, node: str) -> dict[int, str] | None:
+    guests = guest_list_of(cluster, node)
     return owners_in(guests.value) if guests.is_read else None

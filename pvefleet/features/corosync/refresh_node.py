@@ -60,10 +60,10 @@ sync /etc/corosync
 """
 
 
-def reference_conf(facts: Cluster, *, node: str) -> ConfFile | None:
+def reference_conf(cluster: Cluster, *, node: str) -> ConfFile | None:
     """Return the corosync.conf that all other quorate nodes have in both files and are running; None if they differ."""
     by_digest: dict[str, ConfFile] = {}
-    for peer in facts.responding_nodes:
+    for peer in cluster.responding_nodes:
         record, local, cmap = peer.conf_cluster_file.or_none, peer.conf_running_file.or_none, peer.cmap.or_none
         if peer.name == node or not peer.quorum.is_read or not peer.quorum.value.quorate:
             continue
@@ -75,9 +75,9 @@ def reference_conf(facts: Cluster, *, node: str) -> ConfFile | None:
     return next(iter(by_digest.values())) if len(by_digest) == 1 else None
 
 
-def reference_conf_unchanged(facts: Cluster, *, node: str, digest: str) -> Verdict:
+def reference_conf_unchanged(cluster: Cluster, *, node: str, digest: str) -> Verdict:
     """Check that the rest of the cluster is quorate and still runs the configuration with this SHA-256 *digest*."""
-    reference = reference_conf(facts, node=node)
+    reference = reference_conf(cluster, node=node)
     if reference is None:
         return unmet(_NO_SOURCE)
     return (
@@ -85,9 +85,9 @@ def reference_conf_unchanged(facts: Cluster, *, node: str, digest: str) -> Verdi
     )
 
 
-def has_local_conf(facts: Cluster, *, node: str, digest: str) -> Verdict:
+def has_local_conf(cluster: Cluster, *, node: str, digest: str) -> Verdict:
     """Check that /etc/corosync/corosync.conf on *node* has this SHA-256 *digest*."""
-    node_facts = facts.find_node(node)
+    node_facts = cluster.find_node(node)
     copy = node_facts.conf_running_file.or_none if node_facts else None
     if copy is None:
         return unmet(f"/etc/corosync/corosync.conf on {node} could not be read")
@@ -96,12 +96,12 @@ def has_local_conf(facts: Cluster, *, node: str, digest: str) -> Verdict:
     return MET
 
 
-def has_rejoined(facts: Cluster, *, node: str, digest: str) -> Verdict:
+def has_rejoined(cluster: Cluster, *, node: str, digest: str) -> Verdict:
     """Check that every quorate node sees *node* as a member, and that *node* has and runs this configuration."""
-    file = has_local_conf(facts, node=node, digest=digest)
+    file = has_local_conf(cluster, node=node, digest=digest)
     if not file.met:
         return file
-    node_facts = facts.find_node(node)
+    node_facts = cluster.find_node(node)
     if (
         node_facts is None
         or not node_facts.quorum.is_read
@@ -114,19 +114,19 @@ def has_rejoined(facts: Cluster, *, node: str, digest: str) -> Verdict:
     if not node_facts.quorum.value.quorate:
         return unmet(f"{node} is not quorate")
     nodeid = node_facts.quorum.value.nodeid
-    for peer in facts.responding_nodes:
+    for peer in cluster.responding_nodes:
         view = peer.quorum.or_none
         if view is not None and view.quorate and nodeid not in {member.nodeid for member in view.members}:
             return unmet(f"{node} is not in the corosync membership of {peer.name}")
     return MET
 
 
-def _edited_peer_fix(facts: Cluster, node: str) -> Fix:
+def _edited_peer_fix(cluster: Cluster, node: str) -> Fix:
     """Return the fix for a quorate peer whose local file alone prevents a reference; empty if there is none."""
-    for peer in facts.responding_nodes:
+    for peer in cluster.responding_nodes:
         record, local = peer.conf_cluster_file.or_none, peer.conf_running_file.or_none
         is_edited = peer.name != node and record and local and record.digest != local.digest
-        if is_edited and reference_conf(facts, node=peer.name):
+        if is_edited and reference_conf(cluster, node=peer.name):
             return CONF_COPIES_DIFFER.finding(peer.name, "").advice
     return ()
 
@@ -164,45 +164,45 @@ class RefreshNode(Procedure[RefreshPremise]):
     def nothing_to_do_reason(self) -> str:
         return f"{self.node} is already a member and has the cluster's corosync.conf"
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the blockers of the refresh. The most important one is that the node was removed from the cluster."""
-        yield from change_checks.leftover_findings(facts)
+        yield from change_checks.leftover_findings(cluster)
         node = self.node
-        reference, node_facts = reference_conf(facts, node=node), facts.find_node(node)
+        reference, node_facts = reference_conf(cluster, node=node), cluster.find_node(node)
         if reference is None:
-            yield NO_CONF_SOURCE.finding(node, _NO_SOURCE, fix=_edited_peer_fix(facts, node))
+            yield NO_CONF_SOURCE.finding(node, _NO_SOURCE, fix=_edited_peer_fix(cluster, node))
             return
         if node_facts is None or not any(entry.name == node_facts.pve_name for entry in reference.conf.nodes):
             yield NODE_WAS_REMOVED.finding(node, f"the cluster's corosync.conf does not list {node}")
             return
-        yield from rejoin_refusals(facts, node)
+        yield from rejoin_refusals(cluster, node)
         keys = {
-            peer.name: peer[HEALTH].authkey.value for peer in facts.responding_nodes if peer[HEALTH].authkey.or_none
+            peer.name: peer[HEALTH].authkey.value for peer in cluster.responding_nodes if peer[HEALTH].authkey.or_none
         }
         peer_keys = {name: key for name, key in keys.items() if name != node}
         if keys.get(node) not in peer_keys.values():
             evidence = [f"{name} {key[:12]}…" for name, key in keys.items()]
             problem = "differs from the other nodes" if node in keys else "could not be read"
             message = f"the corosync authkey of {node} {problem}"
-            fix = fix_for_timeout([node_facts] if peer_keys else facts.nodes, "health.authkey")
+            fix = fix_for_timeout([node_facts] if peer_keys else cluster.nodes, "health.authkey")
             member = next(iter(peer_keys), "MEMBER")
             yield NODE_WITHOUT_AUTHKEY.finding(node, message, evidence, fix=fix, member=member)
-        if has_rejoined(facts, node=node, digest=reference.digest).met:
+        if has_rejoined(cluster, node=node, digest=reference.digest).met:
             message = (
                 f"{node} is already a member with the current corosync.conf (version {reference.conf.config_version})"
             )
             yield NODE_UP_TO_DATE.finding(node, message)
 
-    def premise(self, facts: Cluster) -> RefreshPremise:
+    def premise(self, cluster: Cluster) -> RefreshPremise:
         """Return the configuration of the other nodes."""
-        reference, timers = reference_conf(facts, node=self.node), cluster_timers(facts)
+        reference, timers = reference_conf(cluster, node=self.node), cluster_timers(cluster)
         if reference is None or timers is None:
             raise Refused("could not read a consistent corosync.conf and the running timers from the other nodes")
         text = serialise(reference.conf)
         if digest(text) != reference.digest:
             raise Refused("cannot copy the cluster's corosync.conf: the file cannot be reproduced byte for byte")
-        healthy = has_rejoined(facts, node=self.node, digest=reference.digest).met
-        healthy = healthy and cluster_health.is_pmxcfs_writable(facts, node=self.node).met
+        healthy = has_rejoined(cluster, node=self.node, digest=reference.digest).met
+        healthy = healthy and cluster_health.is_pmxcfs_writable(cluster, node=self.node).met
         return RefreshPremise(text, reference.conf.config_version, timers, healthy)
 
     def lanes(self, premise: RefreshPremise) -> Iterator[Lane]:

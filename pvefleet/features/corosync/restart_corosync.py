@@ -43,29 +43,29 @@ _MIN_STABLE_SECONDS = 3.0
 """Minimum number of seconds for which the cluster must stay healthy before the next node is restarted."""
 
 
-def restart_findings(facts: Cluster, nodes: Sequence[str], *, disarming: bool) -> Iterator[Finding]:
+def restart_findings(cluster: Cluster, nodes: Sequence[str], *, disarming: bool) -> Iterator[Finding]:
     """Yield the risks of restarting corosync on *nodes* in turn. *disarming* is true if HA is disarmed first."""
-    if not disarming and not cluster_health.is_ha_disarmed(facts).met:
-        armed = set(cluster_health.armed_nodes(facts))
+    if not disarming and not cluster_health.is_ha_disarmed(cluster).met:
+        armed = set(cluster_health.armed_nodes(cluster))
         for name in nodes:
             if name in armed:
-                message = cluster_health.describe_watchdog(facts, name)
+                message = cluster_health.describe_watchdog(cluster, name)
                 yield RESTART_WATCHDOG_ARMED.finding(name, message, nodes=",".join(nodes))
-    if is_two_node_without_qdevice(facts):
-        subject = facts.cluster or "cluster"
+    if is_two_node_without_qdevice(cluster):
+        subject = cluster.name or "cluster"
         message = "the two-node cluster loses quorum during each corosync restart"
-        yield RESTART_LOSES_QUORUM.finding(subject, message, fix=missing_votes_fix(facts))
-    for name, reason in migration_sources(facts):
+        yield RESTART_LOSES_QUORUM.finding(subject, message, fix=missing_votes_fix(cluster))
+    for name, reason in migration_sources(cluster):
         yield GUEST_MIGRATING.finding(name, reason)
 
 
-def migration_sources(facts: Cluster) -> Iterator[tuple[str, str]]:
+def migration_sources(cluster: Cluster) -> Iterator[tuple[str, str]]:
     """Yield the name and a message for each node from which guests are migrating, or for which that is unknown.
 
     A migration ends by moving the guest's configuration, and /etc/pve is read-only for a few seconds on a node whose
     corosync restarts. This also affects the target node, but the task list names only the source.
     """
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         migrations = node[HA].moving if node.has(HA) else None
         if migrations is None or (migrations.problem and migrations.kind is not ProblemKind.ABSENT):
             yield node.name, f"could not determine whether guests are being migrated from {node.name}"
@@ -78,51 +78,52 @@ def migration_sources(facts: Cluster) -> Iterator[tuple[str, str]]:
             yield node.name, f"{subject} being migrated from {node.name}"
 
 
-def no_guest_migrating(facts: Cluster, *, accepted: Sequence[str]) -> Verdict:
+def no_guest_migrating(cluster: Cluster, *, accepted: Sequence[str]) -> Verdict:
     """Check that no guest is being migrated, unless that risk is accepted for the source node."""
     return next(
-        (unmet(reason) for name, reason in migration_sources(facts) if f"{GUEST_MIGRATING}:{name}" not in accepted), MET
+        (unmet(reason) for name, reason in migration_sources(cluster) if f"{GUEST_MIGRATING}:{name}" not in accepted),
+        MET,
     )
 
 
-def is_two_node_without_qdevice(facts: Cluster) -> bool:
+def is_two_node_without_qdevice(cluster: Cluster) -> bool:
     """Return whether the cluster has two nodes and no QDevice, so that neither is quorate without the other."""
-    members = facts.membership
+    members = cluster.membership
     return len(members.peers) == 2 and any(
-        not votes.keeps_quorum_without(facts, node=peer.name).met for peer in members.peers if peer.listed
+        not votes.keeps_quorum_without(cluster, node=peer.name).met for peer in members.peers if peer.listed
     )
 
 
-def quorum_allows_restart(facts: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
+def quorum_allows_restart(cluster: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
     """Check that the other nodes keep quorum without *node*.
 
     A two-node cluster also passes if the loss of quorum is accepted and no watchdog is armed.
     """
-    verdict = votes.keeps_quorum_without(facts, node=node)
+    verdict = votes.keeps_quorum_without(cluster, node=node)
     if (
         verdict.met
-        or not is_two_node_without_qdevice(facts)
+        or not is_two_node_without_qdevice(cluster)
         or not any(risk.startswith(f"{RESTART_LOSES_QUORUM}:") for risk in accepted)
     ):
         return verdict
-    armed = cluster_health.armed_nodes(facts)
+    armed = cluster_health.armed_nodes(cluster)
     if armed:
-        return unmet(f"quorum would be lost, and {cluster_health.describe_watchdog(facts, armed[0])}")
+        return unmet(f"quorum would be lost, and {cluster_health.describe_watchdog(cluster, armed[0])}")
     return MET
 
 
-def watchdog_allows_restart(facts: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
+def watchdog_allows_restart(cluster: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
     """Check that the watchdog of *node* is released, or that HA is disarmed on all nodes.
 
     An armed watchdog also passes if that risk is accepted and at least two links are connected.
     """
-    if node not in cluster_health.armed_nodes(facts) or cluster_health.is_ha_disarmed(facts).met:
+    if node not in cluster_health.armed_nodes(cluster) or cluster_health.is_ha_disarmed(cluster).met:
         return MET
     if f"{RESTART_WATCHDOG_ARMED}:{node}" not in accepted:
-        return unmet(cluster_health.describe_watchdog(facts, node))
-    if cluster_health.link_count(facts) < _SAFE_LINKS:
-        return unmet(f"{cluster_health.describe_watchdog(facts, node)}, and the cluster has only one corosync link")
-    return cluster_health.all_links_connected(facts)
+        return unmet(cluster_health.describe_watchdog(cluster, node))
+    if cluster_health.link_count(cluster) < _SAFE_LINKS:
+        return unmet(f"{cluster_health.describe_watchdog(cluster, node)}, and the cluster has only one corosync link")
+    return cluster_health.all_links_connected(cluster)
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,38 +164,38 @@ class RestartCorosync(Procedure[RestartPremise]):
     def detailed_summary(self, premise: RestartPremise) -> str:
         return f"restart corosync on {named(premise.order, 'node')}"
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the risks of the restart. All other preconditions are gates."""
-        nodes = votes.corosync_restart_order(facts, self.nodes)
-        yield from restart_findings(facts, nodes, disarming=self.disarm_ha)
+        nodes = votes.corosync_restart_order(cluster, self.nodes)
+        yield from restart_findings(cluster, nodes, disarming=self.disarm_ha)
         if self.disarm_ha:
-            yield from disarm_steps.disarm_findings(facts)
+            yield from disarm_steps.disarm_findings(cluster)
 
-    def premise(self, facts: Cluster) -> RestartPremise:
+    def premise(self, cluster: Cluster) -> RestartPremise:
         """Return the order of the nodes, the start time of each corosync, and the timers."""
-        read = cluster_health.all_nodes_responded(facts)
+        read = cluster_health.all_nodes_responded(cluster)
         if not read.met:
             raise Refused(read.why)
-        timers = cluster_timers(facts)
+        timers = cluster_timers(cluster)
         if timers is None:
             raise Refused("the running corosync timers could not be read from any node")
-        order = votes.corosync_restart_order(facts, self.nodes)
+        order = votes.corosync_restart_order(cluster, self.nodes)
         started = {}
         for name in order:
-            start = cluster_health.corosync_start_id(facts, name)
+            start = cluster_health.corosync_start_id(cluster, name)
             if start is None:
-                raise Refused(cluster_health.explain_unknown_start(facts, name))
+                raise Refused(cluster_health.explain_unknown_start(cluster, name))
             started[name] = start
-        disarms = order[-1] if self.disarm_ha and disarm_steps.must_disarm_ha(facts) else ""
-        armed = () if disarms or cluster_health.is_ha_disarmed(facts).met else cluster_health.armed_nodes(facts)
-        device = qdevice.is_qdevice_voting(facts).met
+        disarms = order[-1] if self.disarm_ha and disarm_steps.must_disarm_ha(cluster) else ""
+        armed = () if disarms or cluster_health.is_ha_disarmed(cluster).met else cluster_health.armed_nodes(cluster)
+        device = qdevice.is_qdevice_voting(cluster).met
         return RestartPremise(order, started, tuple(name for name in order if name in armed), timers, device, disarms)
 
-    def impact(self, premise: RestartPremise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: RestartPremise, cluster: Cluster) -> tuple[str, ...]:
         """Return where /etc/pve is temporarily read-only, and which nodes could self-fence."""
         where = (
             "on both nodes during each restart"
-            if is_two_node_without_qdevice(facts)
+            if is_two_node_without_qdevice(cluster)
             else "on each node during its restart"
         )
         lines = [f"guests keep running; /etc/pve is read-only {where}"]

@@ -55,22 +55,22 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
     def summary(self) -> str:
         return f"set {' '.join(self.settings)} in corosync.conf"
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the problems that corosync does not check for, and the settings that need a restart."""
-        yield from change_checks.leftover_findings(facts)
-        yield from change_checks.version_findings(facts.cluster or "cluster", change_checks.corosync_versions(facts))
-        plan = self._plan(facts)
+        yield from change_checks.leftover_findings(cluster)
+        yield from change_checks.version_findings(cluster.name or "cluster", change_checks.corosync_versions(cluster))
+        plan = self._plan(cluster)
         if plan is not None:
             yield from plan.findings
 
-    def premise(self, facts: Cluster) -> writing.ConfChangePremise:
+    def premise(self, cluster: Cluster) -> writing.ConfChangePremise:
         """Return the new corosync.conf content."""
-        plan = self._plan(facts)
+        plan = self._plan(cluster)
         if plan is None:
             raise Refused("corosync.conf could not be read from any node")
         if plan.edit is None:
             raise NothingToDo(UNCHANGED, hint=_RESTART if self._settings_needing_restart else ())
-        return writing.conf_change_premise(facts, (plan.edit,))
+        return writing.conf_change_premise(cluster, (plan.edit,))
 
     def lanes(self, premise: writing.ConfChangePremise) -> Iterator[Lane]:
         steps = tuple(writing.conf_change_steps(premise, accepted=self.accepted, guarded=False))
@@ -78,7 +78,7 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
         late = links_follow_late(read(edit.revert), read(edit.text), len(premise.ids))
         yield Lane((*steps, _second_reload_step(premise, edit.version)) if late else steps)
 
-    def plan_details(self, premise: writing.ConfChangePremise | None, facts: Cluster) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: writing.ConfChangePremise | None, cluster: Cluster) -> Details:  # noqa: ARG002
         return Details(diff=tuple(line for edit in premise.edits for line in edit.diff) if premise else ())
 
     def advice(self, outcome: Outcome[writing.ConfChangePremise]) -> Iterator[NextStep]:
@@ -99,17 +99,17 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
             if lookup_setting(setting.partition("=")[0].strip())[0].applies is Applies.RESTART
         ]
 
-    def _plan(self, facts: Cluster) -> TotemPlan | None:
-        record, members = facts.corosync_conf, facts.membership
+    def _plan(self, cluster: Cluster) -> TotemPlan | None:
+        record, members = cluster.corosync_conf, cluster.membership
         if record is None:
             return None
         return plan_totem(
             record.conf,
             parse_settings(self.settings),
             len(members.peers),
-            facts.ha.has_resources,
-            version=next_version(writing.versions_seen(facts)),
-            links_late=change_checks.needs_second_reload(change_checks.corosync_versions(facts)),
+            cluster.ha.has_resources,
+            version=next_version(writing.versions_seen(cluster)),
+            links_late=change_checks.needs_second_reload(change_checks.corosync_versions(cluster)),
         )
 
 

@@ -63,16 +63,16 @@ true
 """
 
 
-def other_links_connected(facts: Cluster, *, link: int) -> Verdict:
+def other_links_connected(cluster: Cluster, *, link: int) -> Verdict:
     """Check that every link except *link* is connected between all nodes."""
-    record = facts.corosync_conf
+    record = cluster.corosync_conf
     others = [number for number in link_numbers(record.conf) if number != link] if record else []
-    return change_checks.links_are_connected(facts, links=others)
+    return change_checks.links_are_connected(cluster, links=others)
 
 
-def link_is_down_only_at(facts: Cluster, *, link: int, node: str) -> Verdict:
+def link_is_down_only_at(cluster: Cluster, *, link: int, node: str) -> Verdict:
     """Check that *link* is down between *node* and all other nodes, as seen from both ends, and up everywhere else."""
-    for row in link_rows(facts, facts.membership):
+    for row in link_rows(cluster, cluster.membership):
         if row.link != link:
             continue
         wanted = LinkState.DOWN if node in (row.source, row.target) else LinkState.CONNECTED
@@ -81,9 +81,9 @@ def link_is_down_only_at(facts: Cluster, *, link: int, node: str) -> Verdict:
     return MET
 
 
-def block_rule_is_active(facts: Cluster, *, node: str) -> Verdict:
+def block_rule_is_active(cluster: Cluster, *, node: str) -> Verdict:
     """Check that the nftables table that drops the packets exists on *node*."""
-    state = change_checks.rollback_states(facts).get(node)
+    state = change_checks.rollback_states(cluster).get(node)
     return (
         MET
         if state is not None and state.drops_packets
@@ -91,9 +91,9 @@ def block_rule_is_active(facts: Cluster, *, node: str) -> Verdict:
     )
 
 
-def block_rule_is_removed(facts: Cluster, *, node: str) -> Verdict:
+def block_rule_is_removed(cluster: Cluster, *, node: str) -> Verdict:
     """Check that *node* confirms that the nftables table that drops the packets is removed."""
-    state = change_checks.rollback_states(facts).get(node)
+    state = change_checks.rollback_states(cluster).get(node)
     if state is None:
         return unmet(f"could not confirm that the link test's nftables rule was removed from {node}")
     return unmet(f"the link test's nftables rule is still dropping packets on {node}") if state.drops_packets else MET
@@ -129,32 +129,34 @@ class TestLink(Procedure[LinkTestPremise]):
     def summary(self) -> str:
         return f"test failover by briefly blocking corosync link {self.link} on {self.node}"
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the blockers of the test. Raise UsageError if the node does not exist."""
-        if self.node not in {node.name for node in facts.nodes}:
+        if self.node not in {node.name for node in cluster.nodes}:
             raise UsageError(
                 f"{self.node} is not in the cluster" if self.node else "no node was given for the link test",
                 hint="pass --node with the cluster node on which to block the link",
             )
-        record = facts.corosync_conf
+        record = cluster.corosync_conf
         if record is not None and self.link not in link_numbers(record.conf):
             yield NO_SUCH_LINK.finding(f"link{self.link}", f"corosync link {self.link} does not exist")
-        others = other_links_connected(facts, link=self.link)
+        others = other_links_connected(cluster, link=self.link)
         if not others.met:
             yield NO_OTHER_LINK.finding(f"link{self.link}", others.why)
         if self.disarm_ha:
-            yield from disarm_steps.disarm_findings(facts)
+            yield from disarm_steps.disarm_findings(cluster)
         else:
-            armed = change_checks.watchdog_findings(facts, LINK_TEST_WATCHDOG_ARMED)
+            armed = change_checks.watchdog_findings(cluster, LINK_TEST_WATCHDOG_ARMED)
             yield from (finding for finding in armed if finding.subject == self.node)
 
-    def premise(self, facts: Cluster) -> LinkTestPremise:
+    def premise(self, cluster: Cluster) -> LinkTestPremise:
         """Return the timers and the link's port."""
-        timers, record = cluster_timers(facts), facts.corosync_conf
+        timers, record = cluster_timers(cluster), cluster.corosync_conf
         if timers is None or record is None:
             raise Refused("corosync.conf or the running corosync timers could not be read from any node")
         disarms = (
-            votes.corosync_restart_order(facts, ())[-1] if self.disarm_ha and disarm_steps.must_disarm_ha(facts) else ""
+            votes.corosync_restart_order(cluster, ())[-1]
+            if self.disarm_ha and disarm_steps.must_disarm_ha(cluster)
+            else ""
         )
         return LinkTestPremise(timers, link_port(record.conf, self.link), disarms)
 

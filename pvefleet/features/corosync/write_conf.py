@@ -78,9 +78,9 @@ class ConfChangePremise:
     without_quorum: bool = False
 
 
-def conf_change_premise(facts: Cluster, edits: Sequence[ConfEdit], *, disarms: bool = False) -> ConfChangePremise:
+def conf_change_premise(cluster: Cluster, edits: Sequence[ConfEdit], *, disarms: bool = False) -> ConfChangePremise:
     """Return the premise for writing *edits* in order."""
-    record, longest = facts.corosync_conf, cluster_timers(facts)
+    record, longest = cluster.corosync_conf, cluster_timers(cluster)
     if record is None or longest is None:
         raise Refused("corosync.conf or the running corosync timers could not be read from any node")
     if not edits:
@@ -88,16 +88,16 @@ def conf_change_premise(facts: Cluster, edits: Sequence[ConfEdit], *, disarms: b
     for edit in edits:
         longest = max_timers(longest, derive_timeouts(configured_timers(read(edit.text))))
     # The CRM master is last in this order, so that it is disturbed least.
-    editor = votes.corosync_restart_order(facts, ())[0]
-    ids = tuple(peer.nodeid for peer in facts.membership.peers)
-    names = tuple(node.name for node in facts.nodes)
+    editor = votes.corosync_restart_order(cluster, ())[0]
+    ids = tuple(peer.nodeid for peer in cluster.membership.peers)
+    names = tuple(node.name for node in cluster.nodes)
     return ConfChangePremise(editor, names, ids, record.digest, tuple(edits), longest, disarms)
 
 
-def versions_seen(facts: Cluster) -> tuple[int, ...]:
+def versions_seen(cluster: Cluster) -> tuple[int, ...]:
     """Return every config_version that any node has in a file or at runtime."""
     versions = []
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         for copy in (node.conf_running_file.or_none, node.conf_cluster_file.or_none):
             if copy is not None:
                 versions.append(copy.conf.config_version)
@@ -383,14 +383,14 @@ def reload_command(node: str) -> Command:
     return Command(node, ("corosync-cfgtool", "-R"), _RELOAD_TIMEOUT)
 
 
-def _reload_was_missed(facts: Cluster, *, version: int) -> Verdict:
+def _reload_was_missed(cluster: Cluster, *, version: int) -> Verdict:
     """Check that a node is seen to run a configuration older than *version*."""
-    running = (node.cmap.value.int("totem.config_version") for node in facts.responding_nodes if node.cmap.or_none)
+    running = (node.cmap.value.int("totem.config_version") for node in cluster.responding_nodes if node.cmap.or_none)
     missed = any(running_version is not None and running_version < version for running_version in running)
     return MET if missed else unmet(f"no node reports a corosync config version older than {version}")
 
 
-def _current_links_connected(facts: Cluster) -> Verdict:
+def _current_links_connected(cluster: Cluster) -> Verdict:
     """Check that all links of the current configuration are connected, whether that is the old or the new one."""
-    record = facts.corosync_conf
-    return change_checks.links_are_connected(facts, links=link_numbers(record.conf) if record else ())
+    record = cluster.corosync_conf
+    return change_checks.links_are_connected(cluster, links=link_numbers(record.conf) if record else ())

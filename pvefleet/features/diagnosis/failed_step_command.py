@@ -117,15 +117,15 @@ class _Collector:
         if known.unreachable:
             return
         reads = Reads().union(*(reads_for(other.step) for other in self.stuck[:_MAX_EXAMINED]))
-        facts = self.observe(reads or frozenset({CHANGES}))
-        failure, tasks = failing_object(facts, stop.step, stop.why)
-        output = native_output(facts, stop.step)
+        cluster = self.observe(reads or frozenset({CHANGES}))
+        failure, tasks = failing_object(cluster, stop.step, stop.why)
+        output = native_output(cluster, stop.step)
         known = replace(
             known,
             object=failure.kind.value,
             name=failure.name,
             nodes=failure.nodes,
-            unreachable=tuple(node for node in failure.nodes if not facts.responding_node(node)),
+            unreachable=tuple(node for node in failure.nodes if not cluster.responding_node(node)),
             repeated=known.repeated or len(tasks) > 1,
             error=first_specific_error(output or (tasks[-1].errors if tasks else ()))[:_MAX_LINE],
             output=tuple(line[:_MAX_LINE] for line in output[-_OUTPUT_LINES:]),

@@ -31,13 +31,13 @@ def reads_for(step: Step) -> Reads:
     return frozenset({*tasks, *((GUEST_CONFIGS, GUEST_TASKS) if _vmids(step) else ())})
 
 
-def native_output(facts: Cluster, step: Step) -> tuple[str, ...]:
+def native_output(cluster: Cluster, step: Step) -> tuple[str, ...]:
     """Return the end of the output of the step's first failed task."""
-    return next(filter(None, (_output(facts, command) for command in commands_of(step))), ())
+    return next(filter(None, (_output(cluster, command) for command in commands_of(step))), ())
 
 
-def _output(facts: Cluster, command: Command) -> tuple[str, ...]:
-    task = task_on(facts, node=command.node, task=command.queued.name) if command.queued else None
+def _output(cluster: Cluster, command: Command) -> tuple[str, ...]:
+    task = task_on(cluster, node=command.node, task=command.queued.name) if command.queued else None
     return task.last_lines if task else ()
 
 
@@ -50,14 +50,14 @@ def step_nodes(step: Step, reason: str, names: Collection[str]) -> tuple[str, ..
     return tuple(named or own)
 
 
-def failing_object(facts: Cluster, step: Step, reason: str) -> tuple[Failure, tuple[GuestTask, ...]]:
+def failing_object(cluster: Cluster, step: Step, reason: str) -> tuple[Failure, tuple[GuestTask, ...]]:
     """Return what has failed. For a guest, also return its latest tasks that ended with this error, oldest first."""
-    names = [node.name for node in facts.nodes]
-    errors = (reason, *native_output(facts, step))
+    names = [node.name for node in cluster.nodes]
+    errors = (reason, *native_output(cluster, step))
     failure, tasks = Failure(ObjectKind.NODE, "", step_nodes(step, reason, names), errors), tuple[GuestTask, ...]()
-    if guest := _failed_guest(facts, step, reason):
+    if guest := _failed_guest(cluster, step, reason):
         node, config = guest
-        tasks = _tasks_with_error(facts, node, config.vmid, errors)
+        tasks = _tasks_with_error(cluster, node, config.vmid, errors)
         kind = ObjectKind.CONTAINER if config.type == "lxc" else ObjectKind.VM
         targets = (word for command in commands_of(step) for word in command.argv[1:] if word in names)
         failure = Failure(kind, str(config.vmid), tuple(dict.fromkeys((node, *targets))), errors, _uses(config))
@@ -77,14 +77,14 @@ def _vmids(step: Step) -> list[int]:
     return list(dict.fromkeys((*(target.vmid for target in step.targets), *diagnosed)))
 
 
-def _failed_guest(facts: Cluster, step: Step, reason: str) -> tuple[str, ConfigFile] | None:
+def _failed_guest(cluster: Cluster, step: Step, reason: str) -> tuple[str, ConfigFile] | None:
     """Return the node and the configuration of the step's only guest, or of its first failed guest."""
     vmids = _vmids(step)
     if len(vmids) > 1:
-        arguments = {word for command in commands_of(step) if _output(facts, command) for word in command.argv}
+        arguments = {word for command in commands_of(step) if _output(cluster, command) for word in command.argv}
         vmids = [vmid for vmid in vmids if str(vmid) in (arguments or _words(reason))]
-    aliases = {node.expected_name: node.name for node in facts.nodes}
-    for node in facts.responding_nodes if vmids else ():
+    aliases = {node.expected_name: node.name for node in cluster.nodes}
+    for node in cluster.responding_nodes if vmids else ():
         configs = node[GUEST_CONFIGS].files.or_none
         for config in configs.files if configs else ():
             if config.vmid == vmids[0]:
@@ -97,8 +97,8 @@ def _uses(config: ConfigFile) -> tuple[str, ...]:
     return tuple(dict.fromkeys(match[1] or match[2] for value in values if (match := _DEPENDENCY.search(value))))
 
 
-def _tasks_with_error(facts: Cluster, node: str, vmid: int, errors: Sequence[str]) -> tuple[GuestTask, ...]:
-    listing = facts.node(node)[GUEST_TASKS].or_none
+def _tasks_with_error(cluster: Cluster, node: str, vmid: int, errors: Sequence[str]) -> tuple[GuestTask, ...]:
+    listing = cluster.node(node)[GUEST_TASKS].or_none
     tasks = [task for task in (listing.tasks if listing else ()) if task.vmid == vmid and task.ended_at is not None]
     last = tasks[-1] if tasks else None
     if last is None or not last.errors or not any(last.errors[-1] in line for line in errors):

@@ -67,7 +67,7 @@ class FailoverOptions:
 
 
 def decide_failover(
-    facts: Cluster,
+    cluster: Cluster,
     options: FailoverOptions,
     accepted: frozenset[str] = frozenset(),
     *,
@@ -76,24 +76,24 @@ def decide_failover(
 ) -> Decision:
     """Return where the failed node's guests go, and why others stay. *accepted* risks are ``CODE:SUBJECT``.
 
-    *facts* must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS, ROOM and EVIDENCE. With *hypothetical*, the node is
+    The facts must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS, ROOM and EVIDENCE. With *hypothetical*, the node is
     only assumed to fail right now, and EVIDENCE is not needed. The *unavailable* nodes are assumed to be gone too.
     """
-    inventory = facts.guest_inventory
+    inventory = cluster.guest_inventory
     chosen = (
         None
         if options.guests == ALL_GUESTS
-        else frozenset(select(parse(options.guests), selector_scope(facts, inventory)).vmids)
+        else frozenset(select(parse(options.guests), selector_scope(cluster, inventory)).vmids)
     )
-    storages = facts.storages_for_change.or_none
-    ha = ha_model_for_forecast(facts)
-    untouchable = _unmovable_guests(facts, inventory, options.lost)
+    storages = cluster.storages_for_change.or_none
+    ha = ha_model_for_forecast(cluster)
+    untouchable = _unmovable_guests(cluster, inventory, options.lost)
     movable: list[Needs] = []
     staying: list[NotMoved] = []
     released: dict[int, str] = {}
     ha_memory = 0
-    states = forecast_states(facts, options.lost) if hypothetical else known_states(facts, options.lost)
-    held = held_guests(facts)
+    states = forecast_states(cluster, options.lost) if hypothetical else known_states(cluster, options.lost)
+    held = held_guests(cluster)
     assumed: set[int] = set()
     for guest in inventory.guests:
         if guest.node != options.lost or (chosen is not None and guest.vmid not in chosen) or is_test_guest(guest):
@@ -121,16 +121,16 @@ def decide_failover(
             staying.append(NotMoved(guest.vmid, guest.type, wanted.name, why, risks=(risk,) if risk else ()))
         else:
             movable.append(wanted)
-    now = int(cluster_time(facts))
-    end = LastWriteBounds(now, now, now) if hypothetical else _last_write_bounds(facts, ha, options)
+    now = int(cluster_time(cluster))
+    end = LastWriteBounds(now, now, now) if hypothetical else _last_write_bounds(cluster, ha, options)
     all_start, none_starts = options.start is StartPolicy.ALL, options.start is StartPolicy.NONE
 
     def starts(needed: Needs) -> bool:
-        return (all_start or (needed.onboot and not none_starts)) and not site_held_for(facts, needed.vmid)
+        return (all_start or (needed.onboot and not none_starts)) and not site_held_for(cluster, needed.vmid)
 
-    ages = {guest.vmid: known_since(facts, guest) for guest in inventory.guests if guest.node == options.lost}
+    ages = {guest.vmid: known_since(cluster, guest) for guest in inventory.guests if guest.node == options.lost}
     terms = PlacementTerms(end, options.most_lost, starts, accepted, assumed, ages)
-    targets = tuple(node for node in candidate_nodes(facts, options) if node.name not in unavailable)
+    targets = tuple(node for node in candidate_nodes(cluster, options) if node.name not in unavailable)
     for place in targets:
         # HA chooses the targets of its own guests and spreads them, so assume an even share for each node.
         place.memory -= ha_memory / len(targets)
@@ -141,31 +141,33 @@ def decide_failover(
     return Decision(going, tuple(sorted((*staying, *placed.staying), key=lambda guest: guest.vmid)), placed.doubts)
 
 
-def decide_default_failover(facts: Cluster, node: str, unavailable: frozenset[str] = frozenset()) -> Decision:
+def decide_default_failover(cluster: Cluster, node: str, unavailable: frozenset[str] = frozenset()) -> Decision:
     """Return what ``guest.failover`` without options would do if *node* and the *unavailable* nodes failed now."""
     options = FailoverOptions(node, start=DEFAULT_START)
-    return decide_failover(facts, options, hypothetical=True, unavailable=unavailable)
+    return decide_failover(cluster, options, hypothetical=True, unavailable=unavailable)
 
 
-def last_possible_write(facts: Cluster, options: FailoverOptions) -> int:
+def last_possible_write(cluster: Cluster, options: FailoverOptions) -> int:
     """Return the latest time at which the failed node's guests may have written, by that node's clock."""
-    return _last_write_bounds(facts, facts.ha, options).latest
+    return _last_write_bounds(cluster, cluster.ha, options).latest
 
 
-def _last_write_bounds(facts: Cluster, ha: HaModel, options: FailoverOptions) -> LastWriteBounds:
-    missed = left_membership_at(facts, options.lost) or 0
+def _last_write_bounds(cluster: Cluster, ha: HaModel, options: FailoverOptions) -> LastWriteBounds:
+    missed = left_membership_at(cluster, options.lost) or 0
     # The seconds that the other nodes may have needed to notice the failure. Busy nodes take twice as long.
-    record = facts.corosync_conf
+    record = cluster.corosync_conf
     notice = 2 * derive_timeouts(configured_timers(record.conf)).cut_shows if record else _UNKNOWN_NOTICE
-    return last_write_bounds(ha, options.lost, missed=missed, now=cluster_time(facts), died=options.died, notice=notice)
+    return last_write_bounds(
+        ha, options.lost, missed=missed, now=cluster_time(cluster), died=options.died, notice=notice
+    )
 
 
-def candidate_nodes(facts: Cluster, options: FailoverOptions) -> tuple[TargetNode, ...]:
+def candidate_nodes(cluster: Cluster, options: FailoverOptions) -> tuple[TargetNode, ...]:
     """Return the remaining quorate nodes in hosts.toml order, including those that ``--to`` rules out."""
     # The drill on a saved configuration assumes that every other node is online.
-    nodes = facts.membership.peers if facts.is_config_only else facts.quorate_nodes
-    found = tuple(target_node(facts, node.name) for node in nodes if node.name != options.lost)
-    view = quorate_view(facts)
+    nodes = cluster.membership.peers if cluster.is_config_only else cluster.quorate_nodes
+    found = tuple(target_node(cluster, node.name) for node in nodes if node.name != options.lost)
+    view = quorate_view(cluster)
     jobs = [(effective_target(view, job), job) for job in view.jobs] if view else []
     job_ids = frozenset(job.id for job in view.jobs) if view else None
     for place in found:
@@ -178,19 +180,19 @@ def candidate_nodes(facts: Cluster, options: FailoverOptions) -> tuple[TargetNod
     return found
 
 
-def cluster_time(facts: Cluster) -> float:
+def cluster_time(cluster: Cluster) -> float:
     """Return the Unix time of a quorate node, or 0 if none was read."""
-    return next((node[REPLICATION].clock for node in facts.quorate_nodes if node.has(REPLICATION)), 0.0)
+    return next((node[REPLICATION].clock for node in cluster.quorate_nodes if node.has(REPLICATION)), 0.0)
 
 
-def _unmovable_guests(facts: Cluster, inventory: GuestInventory, lost: str) -> Mapping[int, str]:
+def _unmovable_guests(cluster: Cluster, inventory: GuestInventory, lost: str) -> Mapping[int, str]:
     """Return, by VMID, why a guest must not be moved under any circumstances."""
     found = {
         vmid: f"the guest is already running on {name}" for vmid, name in inventory.running_unowned if name != lost
     }
     found |= {vmid: f"the guest is running on {' and '.join(names)}" for vmid, names in inventory.running_twice}
     found |= {dispute.vmid: "the nodes disagree on which node owns the guest" for dispute in inventory.owner_disputes}
-    for job in quorate_jobs(facts) or ():
+    for job in quorate_jobs(cluster) or ():
         if job.remove_job:
             how = f"pvesr update {job.id} --delete remove_job"
             found[job.guest] = (

@@ -74,26 +74,26 @@ PER_GUEST_CODES = frozenset(
 )
 
 
-def failover_findings(facts: Cluster, options: FailoverOptions) -> Iterator[Finding]:
+def failover_findings(cluster: Cluster, options: FailoverOptions) -> Iterator[Finding]:
     """Yield the blockers (the node may be running, no quorum, nodes disagree) and the risks of single guests.
 
     The risks are calculated as if none were accepted, so that an accepted risk does not disappear from the findings.
     """
-    members, name = facts.membership, options.lost
+    members, name = cluster.membership, options.lost
     main = members.main
     seen_by = members.seen_by(name)
-    if seen_by or any(node.name == name for node in facts.responding_nodes):
+    if seen_by or any(node.name == name for node in cluster.responding_nodes):
         sign = f"it is in the corosync membership of {', '.join(seen_by)}" if seen_by else "it responds to commands"
         fix: Fix = _DRAIN_FIX if seen_by else ()
         yield FAILED_NODE_STILL_RUNNING.finding(name, f"{name} is still running: {sign}", fix=fix)
         return
-    proof = next((candidate for candidate in facts.proofs if candidate.node == name), None)
+    proof = next((candidate for candidate in cluster.proofs if candidate.node == name), None)
     if proof is None:
         yield FAILED_NODE_NOT_CHECKED.finding(name, f"{name} could not be checked for signs of life")
-    elif not proof.suffices and (proof.alive or not is_futile(facts, options)):
+    elif not proof.suffices and (proof.alive or not is_futile(cluster, options)):
         yield from proof.findings
     if main is None or not main.quorate:
-        status, subject = expected.main_quorum_status(facts), facts.cluster or "cluster"
+        status, subject = expected.main_quorum_status(cluster), cluster.name or "cluster"
         if len(members.partitions) > 1:
             # Lowering the expected votes would give quorum to one partition while the other is still running.
             message = f"the cluster is split into the partitions {_sides(members)}, and none is quorate"
@@ -112,33 +112,33 @@ def failover_findings(facts: Cluster, options: FailoverOptions) -> Iterator[Find
         else:
             yield NO_QUORUM.finding(subject, "the remaining nodes are not quorate", votes=max(1, status.total_votes))
         return
-    if len(members.partitions) > 1 or not unanimous_owners(facts).is_read:
+    if len(members.partitions) > 1 or not unanimous_owners(cluster).is_read:
         yield NODES_DISAGREE.finding(
-            facts.cluster or "cluster", "the reachable nodes disagree on the cluster membership or on guest ownership"
+            cluster.name or "cluster", "the reachable nodes disagree on the cluster membership or on guest ownership"
         )
         return
-    for member in unresponsive_members(facts):
+    for member in unresponsive_members(cluster):
         message = f"{member} is a cluster member but is unreachable, so its running guests and replicas are unknown"
         yield MEMBER_UNREACHABLE.finding(member, message, lost=name)
-    decision = decide_failover(facts, options)
-    behind_ha = _blocked_after_ha_release(facts, options, decision)
+    decision = decide_failover(cluster, options)
+    behind_ha = _blocked_after_ha_release(cluster, options, decision)
     yield from doubt_findings({**decision.doubts, **behind_ha.doubts})
     for guest in (*decision.staying, *behind_ha.staying):
         for risk in guest.risks:
             yield kind_by_code(risk.code).finding(
                 str(guest.vmid), f"cannot fail over guest {guest.vmid}: {risk.why}", lost=name
             )
-    yield from host_tuning_findings(facts, {guest.vmid: guest.target for guest in decision.going})
-    yield from _isolation_findings(facts, options, decision)
+    yield from host_tuning_findings(cluster, {guest.vmid: guest.target for guest in decision.going})
+    yield from _isolation_findings(cluster, options, decision)
     yield from _replica_age_findings(decision, name)
-    yield from _mentions(facts, name)
+    yield from _mentions(cluster, name)
 
 
-def is_futile(facts: Cluster, options: FailoverOptions) -> bool:
+def is_futile(cluster: Cluster, options: FailoverOptions) -> bool:
     """Check that the node has guests, but that none could be moved even if it were confirmed down."""
-    if not facts.quorate_nodes or not unanimous_owners(facts).is_read:
+    if not cluster.quorate_nodes or not unanimous_owners(cluster).is_read:
         return False
-    decision = decide_failover(facts, options)
+    decision = decide_failover(cluster, options)
     return bool(decision.staying) and not (decision.going or any(guest.risks for guest in decision.staying))
 
 
@@ -146,20 +146,20 @@ def _sides(members: Membership) -> str:
     return " and ".join("+".join(partition.viewers) for partition in members.partitions)
 
 
-def _blocked_after_ha_release(facts: Cluster, options: FailoverOptions, decision: Decision) -> Decision:
+def _blocked_after_ha_release(cluster: Cluster, options: FailoverOptions, decision: Decision) -> Decision:
     """Return the guests that HA does not recover and that another reason would block after their release from HA."""
     held = {guest.vmid for guest in decision.staying if any(risk.code == HA_NOT_RECOVERING for risk in guest.risks)}
     if not held:
         return Decision((), ())
-    taken = decide_failover(facts, options, frozenset(f"{HA_NOT_RECOVERING}:{vmid}" for vmid in held))
+    taken = decide_failover(cluster, options, frozenset(f"{HA_NOT_RECOVERING}:{vmid}" for vmid in held))
     return Decision((), tuple(guest for guest in taken.staying if guest.vmid in held), taken.doubts)
 
 
-def _isolation_findings(facts: Cluster, options: FailoverOptions, decision: Decision) -> Iterator[Finding]:
+def _isolation_findings(cluster: Cluster, options: FailoverOptions, decision: Decision) -> Iterator[Finding]:
     """Yield a finding that the node may have been isolated but running, unless ``--died`` was passed."""
-    since = left_membership_at(facts, options.lost)
+    since = left_membership_at(cluster, options.lost)
     if options.died is None and since is not None and any(guest.moment is not None for guest in decision.going):
-        minutes = max(1, round((cluster_time(facts) - since) / 60))
+        minutes = max(1, round((cluster_time(cluster) - since) / 60))
         message = (
             f"if {options.lost} was isolated rather than down, its guests may have kept writing for up to "
             f"{count(minutes, 'minute')}"
@@ -177,10 +177,10 @@ def _replica_age_findings(decision: Decision, lost: str) -> Iterator[Finding]:
         )
 
 
-def _mentions(facts: Cluster, lost: str) -> Iterator[Finding]:
+def _mentions(cluster: Cluster, lost: str) -> Iterator[Finding]:
     """Yield the references to the node that do not move with a guest: backup jobs, storages and HA rules."""
-    pve_name = facts.names.in_cluster(lost)
-    found = find_node_references(facts, pve_name, [node.name for node in facts.quorate_nodes])
+    pve_name = cluster.names.in_cluster(lost)
+    found = find_node_references(cluster, pve_name, [node.name for node in cluster.quorate_nodes])
     lines = [
         f"/etc/pve/{line.file}, {line.section or 'top level'}: {line.text}"
         for line in found
@@ -192,9 +192,9 @@ def _mentions(facts: Cluster, lost: str) -> Iterator[Finding]:
         )
 
 
-def guest_moves(facts: Cluster, decision: Decision, lost: str) -> tuple[GuestMove, ...]:
+def guest_moves(cluster: Cluster, decision: Decision, lost: str) -> tuple[GuestMove, ...]:
     """Return the plan's row for each guest, beginning with the moved guests in their startup order."""
-    now = cluster_time(facts)
+    now = cluster_time(cluster)
     staying = (
         GuestMove(guest.vmid, guest.name, lost, "", None, None, False, guest.why, _reasons(guest.rejected))
         for guest in decision.staying

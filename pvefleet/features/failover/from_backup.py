@@ -20,11 +20,11 @@ READS = frozenset({BACKUPS, BLACK_BOX, HA})
 """A listing can take minutes, so it is read only after the other guests have started, or if none can be moved."""
 
 
-def restore_advice(facts: Cluster, options: FailoverOptions, vmids: Sequence[int]) -> Iterator[NextStep]:
+def restore_advice(cluster: Cluster, options: FailoverOptions, vmids: Sequence[int]) -> Iterator[NextStep]:
     """Yield which of the guests have a backup, and last the command that restores those."""
-    if not (vmids and facts.responding_nodes and all(BACKUPS in node.sections for node in facts.responding_nodes)):
+    if not (vmids and cluster.responding_nodes and all(BACKUPS in node.sections for node in cluster.responding_nodes)):
         return
-    points, lost = restore_points(facts, BACKUPS), options.lost
+    points, lost = restore_points(cluster, BACKUPS), options.lost
     newest = {vmid: points.by_vmid[vmid][0].taken for vmid in vmids if vmid in points.by_vmid}
     missing = [vmid for vmid in vmids if vmid not in newest]
     gap = next((gap for gap in points.gaps if gap.node != lost), None)
@@ -36,18 +36,18 @@ def restore_advice(facts: Cluster, options: FailoverOptions, vmids: Sequence[int
         yield manual_step(f"repair {lost}, or move its disks to another server: they have the only copy")
     if not newest:
         return
-    now = max((node.machine.value.clock for node in facts.responding_nodes if node.machine.or_none), default=0.0)
+    now = max((node.machine.value.clock for node in cluster.responding_nodes if node.machine.or_none), default=0.0)
     age = f"{'up to ' if len(newest) > 1 else ''}{span(max(0.0, now - min(newest.values())))}"
     yield remark(f"no replica of {format_vmids(list(newest))}; the newest backup is {age} old")
-    *later, first = _restore_commands(facts, options, list(newest))
+    *later, first = _restore_commands(cluster, options, list(newest))
     yield from (pvefleet_step("restore the other guests afterwards", command) for command in later)
     yield suggest(first)
 
 
-def _restore_commands(facts: Cluster, options: FailoverOptions, vmids: Sequence[int]) -> list[TaskCall]:
+def _restore_commands(cluster: Cluster, options: FailoverOptions, vmids: Sequence[int]) -> list[TaskCall]:
     """Return the restores that start the same guests as the failover would have. The most urgent is the last."""
     if options.start is StartPolicy.WAS_RUNNING:
-        states = known_states(facts, options.lost)
+        states = known_states(cluster, options.lost)
         groups: dict[tuple[str, ...], list[int]] = {
             ("--start", "onboot"): [vmid for vmid in vmids if vmid not in states],
             (): [vmid for vmid in vmids if vmid in states],

@@ -85,7 +85,7 @@ def promise_of(guest: Relocated) -> GuestPromise:
 
 
 def plan_replica_recovery(
-    facts: Cluster,
+    cluster: Cluster,
     view: ReplicationView,
     guest: tuple[Needs, str],
     target: TargetNode,
@@ -113,7 +113,7 @@ def plan_replica_recovery(
             return f"{name} has a newer replica; use --to {name}"
     if copy.modified_datasets and copy.newer_datasets:
         file = f"{CONFIG_DIRECTORIES[wanted.type]}/{wanted.vmid}.conf"
-        names = facts.names.cluster_names
+        names = cluster.names.cluster_names
         datasets = " ".join(disk.dataset for disk in wanted.disks)
         return (
             f"the disks on {target.name} have data that is newer than their last common snapshot; if the guest last "
@@ -122,7 +122,7 @@ def plan_replica_recovery(
             f"this command; first review the data on {target.name}: zfs list -r -t all -o name,written {datasets}"
         )
     is_job_target = any(effective_target(view, job) == target.name for job in own_jobs)
-    job_ids, since = [job.id for job in own_jobs], known_since(facts, facts.guests_by_vmid[wanted.vmid])
+    job_ids, since = [job.id for job in own_jobs], known_since(cluster, cluster.guests_by_vmid[wanted.vmid])
     doubt = identity_doubt(wanted, copy, target.name, is_job_target=is_job_target, jobs=job_ids, known_since=since)
     going = Relocated(
         vmid=wanted.vmid,
@@ -141,14 +141,14 @@ def plan_replica_recovery(
         rejected=(),
         risks=(Risk(REPLICA_OF_UNKNOWN_GUEST, doubt),) if doubt else (),
     )
-    jobs = jobs_to_disable(facts, (going,))
-    importing = tuple(name for name in sorted(copies) if imports_into(facts, name, (wanted.vmid,)))
-    return ReplicaRecovery(with_rollback_after_import(facts, going), source, jobs.stopped, jobs.held, importing)
+    jobs = jobs_to_disable(cluster, (going,))
+    importing = tuple(name for name in sorted(copies) if imports_into(cluster, name, (wanted.vmid,)))
+    return ReplicaRecovery(with_rollback_after_import(cluster, going), source, jobs.stopped, jobs.held, importing)
 
 
-def disks_are_missing(facts: Cluster, *, node: str, disks: tuple[str, ...]) -> Verdict:
+def disks_are_missing(cluster: Cluster, *, node: str, disks: tuple[str, ...]) -> Verdict:
     """Check that at least one of these disks is known to be missing on *node*."""
-    pool = pool_of(facts, node)
+    pool = pool_of(cluster, node)
     if pool is None:
         return unmet(f"the ZFS pools of {node} could not be read")
     return (
@@ -158,9 +158,9 @@ def disks_are_missing(facts: Cluster, *, node: str, disks: tuple[str, ...]) -> V
     )
 
 
-def replica_is_intact(facts: Cluster, *, guest: Relocated) -> Verdict:
+def replica_is_intact(cluster: Cluster, *, guest: Relocated) -> Verdict:
     """Check that the guest's target node still has the planned replica."""
-    pool = pool_of(facts, guest.target)
+    pool = pool_of(cluster, guest.target)
     if pool is None:
         return unmet(f"the ZFS pools of {guest.target} could not be read")
     held = (pool.snapshots.get(name, ()) for name in guest.disks)

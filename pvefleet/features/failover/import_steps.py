@@ -28,13 +28,13 @@ from pvefleet.model.verdict import MET, Verdict, unmet
 _TIMEOUT = 30.0
 
 
-def with_rollback_after_import(facts: Cluster, guest: Relocated) -> Relocated:
+def with_rollback_after_import(cluster: Cluster, guest: Relocated) -> Relocated:
     """Plan a rollback of the disks if an import is pending, because the import can still change their snapshots.
 
     A disk that may have changed files is left out: discarding them needs the operator's consent.
     """
-    pool = pool_of(facts, guest.target)
-    if pool is None or not pending_imports.imports_into(facts, guest.target, (guest.vmid,)):
+    pool = pool_of(cluster, guest.target)
+    if pool is None or not pending_imports.imports_into(cluster, guest.target, (guest.vmid,)):
         return guest
     return replace(
         guest, back=tuple(disk for disk in guest.disks if disk in guest.back or pool.has_changed(disk) is False)
@@ -69,19 +69,19 @@ def end_imports_step(
 
 
 def stale_imports_ended(
-    facts: Cluster, *, node: str, vmids: Collection[int], arriving: Sequence[Relocated], since: int, source: str
+    cluster: Cluster, *, node: str, vmids: Collection[int], arriving: Sequence[Relocated], since: int, source: str
 ) -> Verdict:
     """Check that *node* has no stale import of these guests, and no ``zfs`` process on the disks of *arriving* guests.
 
     A node that receives no guest must not hold up the recovery if it is unreadable or its pool hangs. The gates of
     later starts and migrations check that node again.
     """
-    processes = pending_imports.import_processes(facts, node)
+    processes = pending_imports.import_processes(cluster, node)
     if processes is None:
         return unmet(pending_imports.describe_unread(node)) if arriving else MET
     disks = {disk for guest in arriving for disk in guest.disks}
-    owners = unanimous_owners(facts).or_else({})
-    senders = {member.name for member in facts.quorate_nodes} - {node, source}
+    owners = unanimous_owners(cluster).or_else({})
+    senders = {member.name for member in cluster.quorate_nodes} - {node, source}
 
     def is_stale(process: PendingImport) -> bool:
         began = replication_time_of(process.snapshot)

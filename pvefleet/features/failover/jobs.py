@@ -28,13 +28,13 @@ class JobsToDisable:
     held: tuple[str, ...]
 
 
-def jobs_to_disable(facts: Cluster, going: Sequence[Relocated]) -> JobsToDisable:
+def jobs_to_disable(cluster: Cluster, going: Sequence[Relocated]) -> JobsToDisable:
     """Return which replication jobs of the moving guests must be disabled, and for how long."""
     by_vmid = {guest.vmid: guest for guest in going}
-    view = quorate_view(facts)
+    view = quorate_view(cluster)
     if view is None:
         return JobsToDisable((), ())
-    pools = {node.name: pool_of(facts, node.name) for node in facts.quorate_nodes}
+    pools = {node.name: pool_of(cluster, node.name) for node in cluster.quorate_nodes}
     newest = {name: _newest(pool) for name, pool in pools.items() if pool}
     stopped, held = [], []
     for job in view.jobs:
@@ -74,12 +74,12 @@ def _newest(pool: Pool) -> dict[int, int]:
     return latest
 
 
-def is_quorum_forced(facts: Cluster) -> bool:
+def is_quorum_forced(cluster: Cluster) -> bool:
     """Return whether /etc/pve is writable without a majority: with lowered expected votes, or in local mode.
 
     In local mode, pmxcfs reports no cluster.
     """
-    if any(node.members.or_none and node.members.value.cluster is None for node in facts.quorate_nodes):
+    if any(node.members.or_none and node.members.value.cluster is None for node in cluster.quorate_nodes):
         return True
-    seen, configured = expected.main_quorum_status(facts), expected.configured_votes(facts)
+    seen, configured = expected.main_quorum_status(cluster), expected.configured_votes(cluster)
     return seen is not None and configured is not None and seen.expected_votes < configured

@@ -12,9 +12,9 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 
-def listed_names(facts: Cluster, node: str, storage: str) -> frozenset[str] | None:
+def listed_names(cluster: Cluster, node: str, storage: str) -> frozenset[str] | None:
     """Return the names of the volumes on a local storage of *node*, or None if the storage was not listed."""
-    seen = facts.node(node)[LOCAL_VOLUMES].or_else({}).get(storage)
+    seen = cluster.node(node)[LOCAL_VOLUMES].or_else({}).get(storage)
     return seen.or_none if seen else None
 
 
@@ -31,12 +31,12 @@ def new_paths(disk: str, storage: Storage, existing: Collection[str]) -> dict[st
 
 
 def check_paths(
-    facts: Cluster, node: str, *, present: Iterable[tuple[str, str]] = (), absent: Iterable[tuple[str, str]] = ()
+    cluster: Cluster, node: str, *, present: Iterable[tuple[str, str]] = (), absent: Iterable[tuple[str, str]] = ()
 ) -> Verdict:
     """Check which logical volumes exist on *node*. Each is given as its storage and its path."""
     for should_exist, volumes in ((True, present), (False, absent)):
         for storage, path in volumes:
-            names = listed_names(facts, node, storage)
+            names = listed_names(cluster, node, storage)
             if names is None:
                 return unmet(f"storage {storage} on {node} could not be listed")
             if (base_name(path) in names) != should_exist:

@@ -10,14 +10,14 @@ from pvefleet.core.findings.guests import RUNS_WITHOUT_CONF
 from pvefleet.model.cluster import Cluster
 
 
-def waiting_target_findings(facts: Cluster, lost: str) -> Iterator[Finding]:
+def waiting_target_findings(cluster: Cluster, lost: str) -> Iterator[Finding]:
     """Yield a finding for each such process of a VM of the node *lost*. It keeps that VM from being failed over.
 
     Stopping the process loses no data: a migration resumes the VM on its target only after it has moved the
     configuration, so the VM has never run there.
     """
-    for vmid, node in facts.guest_inventory.running_unowned:
-        guest = facts.guests_by_vmid.get(vmid)
+    for vmid, node in cluster.guest_inventory.running_unowned:
+        guest = cluster.guests_by_vmid.get(vmid)
         if guest and guest.owner_down and (guest.node, guest.type, guest.lock) == (lost, "qemu", "migrate"):
             message = f"a QEMU process on {node} still waits for the interrupted migration of VM {vmid} from {lost}"
             stop = native_step(f"Stop that process on {node}", f"systemctl stop {vmid}.scope", node=node)

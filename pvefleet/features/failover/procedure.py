@@ -177,62 +177,62 @@ class Failover(Procedure[Premise]):
         text, *others = (f"{self.node_confirmation}, {loss}" for loss in losses)
         return Confirmation(text, tuple(others))
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         """Return which guests run afterwards, which stay down, and the worst-case data loss."""
         going, not_moved = premise.going, set(premise.staying)
-        staying = (guest for guest in facts.guests if guest.vmid in not_moved)
+        staying = (guest for guest in cluster.guests if guest.vmid in not_moved)
         return (
             *impact_line("started on another node", (guest for guest in going if guest.start)),
             *start_notes(
-                facts, self.wish.start, self.wish.lost, going, selector=self.wish.guests, now=cluster_time(facts)
+                cluster, self.wish.start, self.wish.lost, going, selector=self.wish.guests, now=cluster_time(cluster)
             ),
             *impact_line("not moved by this run", staying),
             *((_NOT_RECORDED,) if premise.owed is None else ()),
-            data_loss.failover_loss(going, last_possible_write(facts, self.wish)),
+            data_loss.failover_loss(going, last_possible_write(cluster, self.wish)),
         )
 
-    def further_reads(self, facts: Cluster) -> Reads:
-        needs_backups = failover_findings.is_futile(facts, self.wish) and self._decide(facts).without_replica
+    def further_reads(self, cluster: Cluster) -> Reads:
+        needs_backups = failover_findings.is_futile(cluster, self.wish) and self._decide(cluster).without_replica
         return from_backup.READS if needs_backups else frozenset()
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        yield from failover_findings.failover_findings(facts, self.wish)
-        yield from waiting_target_findings(facts, self.wish.lost)
-        if any(unread_import_findings(facts, {node.name for node in facts.nodes})):
-            yield from unread_import_findings(facts, {guest.target for guest in self._decide(facts).going})
-        yield from last_seen_findings(facts)
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        yield from failover_findings.failover_findings(cluster, self.wish)
+        yield from waiting_target_findings(cluster, self.wish.lost)
+        if any(unread_import_findings(cluster, {node.name for node in cluster.nodes})):
+            yield from unread_import_findings(cluster, {guest.target for guest in self._decide(cluster).going})
+        yield from last_seen_findings(cluster)
 
-    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:  # noqa: ARG002
-        return Details(guests=failover_findings.guest_moves(facts, self._decide(facts), self.wish.lost))
+    def plan_details(self, premise: Premise | None, cluster: Cluster) -> Details:  # noqa: ARG002
+        return Details(guests=failover_findings.guest_moves(cluster, self._decide(cluster), self.wish.lost))
 
-    def premise(self, facts: Cluster) -> Premise:
-        members, since = facts.quorate_nodes, departure.left_membership_at(facts, self.wish.lost)
+    def premise(self, cluster: Cluster) -> Premise:
+        members, since = cluster.quorate_nodes, departure.left_membership_at(cluster, self.wish.lost)
         if not members or since is None:
             raise Refused(f"no quorate node reports when {self.wish.lost} left the corosync membership")
-        decision = self._decide(facts)
+        decision = self._decide(cluster)
         if not decision.going:
-            hint = refusal_advice(facts, self.wish, decision)
+            hint = refusal_advice(cluster, self.wish, decision)
             raise Refused(f"no guest of {self.wish.lost} can be failed over", hint=hint)
         # Drop the details that only the plan shows. Free memory and the time change with every poll.
         going = tuple(replace(guest, rejected=(), risks=(), lost_at_most=None) for guest in decision.going)
-        going = tuple(with_rollback_after_import(facts, guest) for guest in going)
-        jobs = failover_jobs.jobs_to_disable(facts, going)
+        going = tuple(with_rollback_after_import(cluster, guest) for guest in going)
+        jobs = failover_jobs.jobs_to_disable(cluster, going)
         return Premise(
-            through=prefer_writable(facts, [member.name for member in members])[0],
-            pve_names=facts.names.cluster_names,
+            through=prefer_writable(cluster, [member.name for member in members])[0],
+            pve_names=cluster.names.cluster_names,
             since=since,
             going=going,
             staying=tuple(guest.vmid for guest in decision.staying),
             stopped=jobs.stopped,
             held=jobs.held,
             released=tuple(
-                (guest.ha, release_guests.requested_state(facts, sid=guest.ha)) for guest in going if guest.ha
+                (guest.ha, release_guests.requested_state(cluster, sid=guest.ha)) for guest in going if guest.ha
             ),
-            forced=failover_jobs.is_quorum_forced(facts),
-            given_up=release_guests.resources_in_error(facts, sids=[guest.ha for guest in going if guest.ha]),
-            owed=rescue.owed_a_start(facts, self.wish.lost, [guest.vmid for guest in going]),
+            forced=failover_jobs.is_quorum_forced(cluster),
+            given_up=release_guests.resources_in_error(cluster, sids=[guest.ha for guest in going if guest.ha]),
+            owed=rescue.owed_a_start(cluster, self.wish.lost, [guest.vmid for guest in going]),
             without_replica=decision.without_replica,
-            max_loss=data_loss.worst_seconds(going, last_possible_write(facts, self.wish)),
+            max_loss=data_loss.worst_seconds(going, last_possible_write(cluster, self.wish)),
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
@@ -275,8 +275,8 @@ class Failover(Procedure[Premise]):
         """Return whether the loss is a lower bound: the guest uses a replica, and its node may have kept running."""
         return guest.moment is not None and self.wish.died is None
 
-    def _decide(self, facts: Cluster) -> Decision:
-        return decide_failover(facts, self.wish, frozenset(self.accepted))
+    def _decide(self, cluster: Cluster) -> Decision:
+        return decide_failover(cluster, self.wish, frozenset(self.accepted))
 
     def _steps(self, premise: Premise) -> Iterator[Step]:
         lost, going, through = self.wish.lost, premise.going, premise.through

@@ -13,13 +13,13 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.unreachable import vmids_recovered_by_ha
 
 
-def refusal_advice(facts: Cluster, options: FailoverOptions, decision: Decision) -> Fix:
+def refusal_advice(cluster: Cluster, options: FailoverOptions, decision: Decision) -> Fix:
     """Return the way forward for the guests that stay. The status would only advise the same failover again."""
-    advice = tuple(restore_advice(facts, options, decision.without_replica)) or fix_for_rejected_writes(facts)
+    advice = tuple(restore_advice(cluster, options, decision.without_replica)) or fix_for_rejected_writes(cluster)
     staying = [guest.vmid for guest in decision.staying]
     if not staying or any(step.command for step in advice):
         return advice
-    recovered_by_ha = vmids_recovered_by_ha(facts) or set()
+    recovered_by_ha = vmids_recovered_by_ha(cluster) or set()
     if recovering := [vmid for vmid in staying if vmid in recovered_by_ha]:
         # After that recovery, the node's unreplicated data may need protection.
         text = f"keep {options.lost} powered off while HA recovers {format_vmids(recovering)}"

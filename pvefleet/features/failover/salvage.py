@@ -83,51 +83,51 @@ class SalvagedVolume:
     lvm_storage: str = ""
 
 
-def volumes_to_salvage(facts: Cluster, node: str, selector: str) -> tuple[SalvagedVolume, ...]:
+def volumes_to_salvage(cluster: Cluster, node: str, selector: str) -> tuple[SalvagedVolume, ...]:
     """Return all volumes on *node* of each guest with unreplicated data there. A guest's volumes belong together."""
-    volumes = (*_replicated_volumes(facts, node, selector), *_volumes_of_restored_guests(facts, node, selector))
+    volumes = (*_replicated_volumes(cluster, node, selector), *_volumes_of_restored_guests(cluster, node, selector))
     return tuple({volume.dataset: volume for volume in volumes}.values())
 
 
-def _old_volumes(facts: Cluster, node: str, selector: str) -> Iterator[OldVolumes]:
-    chosen = select(parse(selector), selector_scope(facts, facts.guest_inventory)).vmids
-    return (old_volumes(facts, vmid, node) for vmid in sorted(chosen))
+def _old_volumes(cluster: Cluster, node: str, selector: str) -> Iterator[OldVolumes]:
+    chosen = select(parse(selector), selector_scope(cluster, cluster.guest_inventory)).vmids
+    return (old_volumes(cluster, vmid, node) for vmid in sorted(chosen))
 
 
-def _volumes_of_restored_guests(facts: Cluster, node: str, selector: str) -> Iterator[SalvagedVolume]:
-    view, pool = quorate_view(facts), pool_of(facts, node)
+def _volumes_of_restored_guests(cluster: Cluster, node: str, selector: str) -> Iterator[SalvagedVolume]:
+    view, pool = quorate_view(cluster), pool_of(cluster, node)
     if view is None or not view.storages.is_read:
         return
-    for old in _old_volumes(facts, node, selector):
+    for old in _old_volumes(cluster, node, selector):
         # If the owner lacks the disks, these volumes are the guest's last copy and must keep their names.
-        if not old.to_salvage or old.unknown or disks_missing_on_owner(facts, old.vmid):
+        if not old.to_salvage or old.unknown or disks_missing_on_owner(cluster, old.vmid):
             continue
         for volume in old.to_salvage:
             storage = view.storages.value[volume.partition(":")[0]]
             if not is_local_zfs(storage):
-                paths = new_paths(volume_name(volume), storage, listed_names(facts, node, storage.id) or ())
+                paths = new_paths(volume_name(volume), storage, listed_names(cluster, node, storage.id) or ())
                 yield from (SalvagedVolume(old.vmid, *pair, lvm_storage=storage.id) for pair in paths.items())
             elif pool and (dataset := dataset_of(volume, view.storages.value)) in pool.datasets:
                 yield _salvaged_volume(old.vmid, dataset, pool)
 
 
-def _replicated_volumes(facts: Cluster, node: str, selector: str) -> tuple[SalvagedVolume, ...]:
-    view, pool = quorate_view(facts), pool_of(facts, node)
+def _replicated_volumes(cluster: Cluster, node: str, selector: str) -> tuple[SalvagedVolume, ...]:
+    view, pool = quorate_view(cluster), pool_of(cluster, node)
     if view is None or pool is None or not view.storages.is_read:
         return ()
-    chosen = frozenset(select(parse(selector), selector_scope(facts, facts.guest_inventory)).vmids)
-    pools = {member.name: pool_of(facts, member.name) for member in facts.responding_nodes}
+    chosen = frozenset(select(parse(selector), selector_scope(cluster, cluster.guest_inventory)).vmids)
+    pools = {member.name: pool_of(cluster, member.name) for member in cluster.responding_nodes}
     # The old disks remain even if their job has been deleted or names no source.
     leading = {job.guest: job.id for job in view.jobs if effective_target(view, job) == node}
     # HA leaves the job of a recovered guest enabled. The guest did run on the node, so even a small write counts.
-    displaced = {guest.job.id for guest in displaced_guests(facts, node)}
+    displaced = {guest.job.id for guest in displaced_guests(cluster, node)}
     jobs = tuple(replace(job, disabled=True) if job.id in displaced else job for job in view.jobs)
     strict, stopped = replace(view, jobs=jobs), {job.id for job in jobs if job.disabled}
     found: list[SalvagedVolume] = []
     for vmid, (owner, _) in sorted(view.guests.or_else({}).items()):
         owner_pool = pools.get(owner)
         # If the owner lacks the disks, these volumes are the guest's last copy and must keep their names.
-        if vmid not in chosen or owner == node or owner_pool is None or disks_missing_on_owner(facts, vmid):
+        if vmid not in chosen or owner == node or owner_pool is None or disks_missing_on_owner(cluster, vmid):
             continue
         job = leading.get(vmid, f"{vmid}-0")
         data = target_only_data_in_pools(strict, job, (owner, owner_pool), (node, pool))
@@ -167,22 +167,22 @@ def _salvaged_volume(vmid: int, dataset: str, pool: Pool) -> SalvagedVolume:
     return SalvagedVolume(vmid, dataset, aside, pool.datasets[dataset].reservation)
 
 
-def _unread(facts: Cluster) -> str:
+def _unread(cluster: Cluster) -> str:
     """Return a node that may have ZFS volumes but whose volumes were not read, or an empty string."""
-    return next((node.name for node in facts.nodes if node.has_unknown_replicas), "")
+    return next((node.name for node in cluster.nodes if node.has_unknown_replicas), "")
 
 
-def _require_sources(facts: Cluster, node: str, selector: str) -> None:
+def _require_sources(cluster: Cluster, node: str, selector: str) -> None:
     """Refuse if a selected guest has volumes on *node* that cannot be compared with those on its owner."""
-    view, pool = require_quorate_view(facts), pool_of(facts, node)
+    view, pool = require_quorate_view(cluster), pool_of(cluster, node)
     if not view.storages.is_read or not view.guests.is_read:
         missing = "storage.cfg" if not view.storages.is_read else "the guest list"
         raise Refused(
             f"cannot check {node} for unreplicated data: {missing} could not be read",
             hint=suggest(TaskCall("cluster.check")),
         )
-    chosen = frozenset(select(parse(selector), selector_scope(facts, facts.guest_inventory)).vmids)
-    readable = {other.name for other in facts.responding_nodes if pool_of(facts, other.name)}
+    chosen = frozenset(select(parse(selector), selector_scope(cluster, cluster.guest_inventory)).vmids)
+    readable = {other.name for other in cluster.responding_nodes if pool_of(cluster, other.name)}
     for job in view.jobs if pool else ():
         owner = view.node_of(job.guest)
         if job.guest not in chosen or owner in ("", node) or effective_target(view, job) != node:
@@ -199,8 +199,8 @@ def _command(node: str, selector: str) -> TaskCall:
     return salvage_command(node).plus(*_guests_option(selector))
 
 
-def _disabled_jobs_to(facts: Cluster, node: str, vmids: Collection[int]) -> list[str]:
-    jobs = (job_to(facts.replication, vmid, node) for vmid in sorted(vmids))
+def _disabled_jobs_to(cluster: Cluster, node: str, vmids: Collection[int]) -> list[str]:
+    jobs = (job_to(cluster.replication, vmid, node) for vmid in sorted(vmids))
     return [job.id for job in jobs if job and job.disabled]
 
 
@@ -246,25 +246,25 @@ def _where_to_find_datasets(node: str, volumes: Sequence[SalvagedVolume]) -> Ite
         )
 
 
-def _blocked_guests(facts: Cluster, node: str, selector: str) -> Iterator[tuple[int, str]]:
+def _blocked_guests(cluster: Cluster, node: str, selector: str) -> Iterator[tuple[int, str]]:
     """Yield the selected guests that may have unreplicated data on *node* but cannot be salvaged, with the reason."""
-    view, pool = require_quorate_view(facts), pool_of(facts, node)
+    view, pool = require_quorate_view(cluster), pool_of(cluster, node)
     replicated = {job.guest for job in view.jobs if effective_target(view, job) == node}
-    if any(other.name == node and has_no_zfs(other.zfs_datasets) for other in facts.responding_nodes):
+    if any(other.name == node and has_no_zfs(other.zfs_datasets) for other in cluster.responding_nodes):
         pool = Pool({}, {}, node=node, states={})
-    for vmid in sorted(select(parse(selector), selector_scope(facts, facts.guest_inventory)).vmids):
+    for vmid in sorted(select(parse(selector), selector_scope(cluster, cluster.guest_inventory)).vmids):
         owner, conf = view.node_of(vmid), view.configs.get(vmid)
         if pool is None or conf is None or owner == node:
             continue
         datasets = replicated_datasets(vmid, conf, view.storages.value).values()
-        present, owner_pool = [name for name in datasets if name in pool.datasets], pool_of(facts, owner)
+        present, owner_pool = [name for name in datasets if name in pool.datasets], pool_of(cluster, owner)
         is_expected = present or vmid in replicated
-        unavailable = pool.unavailable(datasets) if is_expected else unavailable_for_guest(facts, node, vmid)
+        unavailable = pool.unavailable(datasets) if is_expected else unavailable_for_guest(cluster, node, vmid)
         if present and owner_pool and not unavailable:
             unavailable = owner_pool.unavailable(datasets)
         if unavailable:
             yield vmid, f"cannot check guest {vmid} for unreplicated data on {node}: {unavailable.explanation}"
-        elif missing := disks_missing_on_owner(facts, vmid):
+        elif missing := disks_missing_on_owner(cluster, vmid):
             cause = f"{owner} does not have {', '.join(missing)}, so {node} may have the last copy"
             reason, advice = f"cannot rename the disks of guest {vmid}: {cause}", f"see {PROGRAM} replication.status"
             if set(present) - set(missing):
@@ -275,11 +275,11 @@ def _blocked_guests(facts: Cluster, node: str, selector: str) -> Iterator[tuple[
 
 
 def _unchecked_restored_guests(
-    facts: Cluster, node: str, selector: str, volumes: Sequence[SalvagedVolume]
+    cluster: Cluster, node: str, selector: str, volumes: Sequence[SalvagedVolume]
 ) -> Iterator[tuple[int, str]]:
     """Yield the restored guests that may have old volumes on *node*, but none among *volumes*, with the reason."""
     salvaged = {volume.vmid for volume in volumes}
-    for old in _old_volumes(facts, node, selector):
+    for old in _old_volumes(cluster, node, selector):
         if old.unknown:
             yield old.vmid, f"cannot check guest {old.vmid} for old disks: {old.evidence[-1]}"
         elif old.to_salvage and old.vmid not in salvaged:
@@ -297,27 +297,27 @@ def _on_zfs(volumes: Sequence[SalvagedVolume]) -> list[SalvagedVolume]:
     return [volume for volume in volumes if not volume.lvm_storage]
 
 
-def volumes_are_renamed(facts: Cluster, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
+def volumes_are_renamed(cluster: Cluster, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
     """Check that all volumes exist under their new names."""
-    logical = check_paths(facts, node, present=_on_lvm(volumes, aside=True))
-    return _datasets_are_renamed(facts, node, _on_zfs(volumes)) if logical.met and _on_zfs(volumes) else logical
+    logical = check_paths(cluster, node, present=_on_lvm(volumes, aside=True))
+    return _datasets_are_renamed(cluster, node, _on_zfs(volumes)) if logical.met and _on_zfs(volumes) else logical
 
 
-def volumes_are_restored(facts: Cluster, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
+def volumes_are_restored(cluster: Cluster, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
     """Check that all volumes have their original names again."""
-    logical = check_paths(facts, node, present=_on_lvm(volumes, aside=False), absent=_on_lvm(volumes, aside=True))
-    return _datasets_are_restored(facts, node, _on_zfs(volumes)) if logical.met and _on_zfs(volumes) else logical
+    logical = check_paths(cluster, node, present=_on_lvm(volumes, aside=False), absent=_on_lvm(volumes, aside=True))
+    return _datasets_are_restored(cluster, node, _on_zfs(volumes)) if logical.met and _on_zfs(volumes) else logical
 
 
-def original_names_are_free(facts: Cluster, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
+def original_names_are_free(cluster: Cluster, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
     """Check that no other volume has taken the original name of one of the volumes."""
-    logical = check_paths(facts, node, absent=_on_lvm(volumes, aside=False))
+    logical = check_paths(cluster, node, absent=_on_lvm(volumes, aside=False))
     datasets = [volume.dataset for volume in _on_zfs(volumes)]
-    return datasets_are_absent(facts, node=node, datasets=datasets) if logical.met and datasets else logical
+    return datasets_are_absent(cluster, node=node, datasets=datasets) if logical.met and datasets else logical
 
 
-def _datasets_are_renamed(facts: Cluster, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
-    pool = pool_of(facts, node)
+def _datasets_are_renamed(cluster: Cluster, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
+    pool = pool_of(cluster, node)
     if pool is None:
         return unmet(f"the ZFS pools of {node} could not be read")
     if unavailable := pool.unavailable(volume.aside for volume in volumes):
@@ -329,8 +329,8 @@ def _datasets_are_renamed(facts: Cluster, node: str, volumes: Sequence[SalvagedV
     return unmet(f"ZFS volume {missing[0]} does not exist on {node}") if missing else MET
 
 
-def _datasets_are_restored(facts: Cluster, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
-    pool = pool_of(facts, node)
+def _datasets_are_restored(cluster: Cluster, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
+    pool = pool_of(cluster, node)
     if pool is None:
         return unmet(f"the ZFS pools of {node} could not be read")
     missing = [
@@ -339,9 +339,9 @@ def _datasets_are_restored(facts: Cluster, node: str, volumes: Sequence[Salvaged
     return unmet(f"ZFS volume {missing[0]} on {node} has not been renamed back") if missing else MET
 
 
-def datasets_are_absent(facts: Cluster, *, node: str, datasets: Sequence[str]) -> Verdict:
+def datasets_are_absent(cluster: Cluster, *, node: str, datasets: Sequence[str]) -> Verdict:
     """Check that none of these datasets exists on *node*."""
-    pool = pool_of(facts, node)
+    pool = pool_of(cluster, node)
     if pool is None:
         return unmet(f"the ZFS pools of {node} could not be read")
     if unavailable := pool.unavailable(datasets):
@@ -377,37 +377,37 @@ class Salvage(Procedure[Premise]):
         if outcome.applied:
             yield from _where_to_find(self.node, outcome.premise.volumes)
         if outcome.done:
-            facts = outcome.observe(rescue.READS) if outcome.observe else None
-            yield self._after_salvage(facts, {volume.vmid for volume in outcome.premise.volumes})
+            cluster = outcome.observe(rescue.READS) if outcome.observe else None
+            yield self._after_salvage(cluster, {volume.vmid for volume in outcome.premise.volumes})
         elif outcome.failed:
             yield suggest(_command(self.node, self.guests))
 
-    def _after_salvage(self, facts: Cluster | None, salvaged: Collection[int] = ()) -> NextStep:
+    def _after_salvage(self, cluster: Cluster | None, salvaged: Collection[int] = ()) -> NextStep:
         """Suggest the next command of the rescue, or else a job that can replicate a *salvaged* guest again."""
-        command = rescue.next_command(rescue.moved_guests(facts, self.node)) if facts else None
+        command = rescue.next_command(rescue.moved_guests(cluster, self.node)) if cluster else None
         if command and command != _command(self.node, self.guests):
             return suggest(command)
-        if facts and not command and (jobs := _disabled_jobs_to(facts, self.node, salvaged)):
+        if cluster and not command and (jobs := _disabled_jobs_to(cluster, self.node, salvaged)):
             return suggest(TaskCall("replication.enable", jobs[0]))
         return suggest(TaskCall("replication.status", *_guests_option(self.guests)))
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         """Name the guests that are skipped, and the volumes that may only have been read."""
-        lines, pool = [reason for _, reason in premise.blocked], pool_of(facts, self.node)
+        lines, pool = [reason for _, reason in premise.blocked], pool_of(cluster, self.node)
         for name in (volume.dataset for volume in _on_zfs(premise.volumes)):
             if pool and (written := pool.datasets[name].written) and not pool.has_changed(name):
                 lines.append(f"{name}: {describe_writes(written, may_be_harmless=True)}")
         return (*lines[:3], f"and {len(lines) - 3} more") if len(lines) > 4 else tuple(lines)
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        volumes = volumes_to_salvage(facts, self.node, self.guests)
-        yield from blocking_import_findings(facts, ((self.node, volume.vmid) for volume in volumes))
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        volumes = volumes_to_salvage(cluster, self.node, self.guests)
+        yield from blocking_import_findings(cluster, ((self.node, volume.vmid) for volume in volumes))
 
-    def premise(self, facts: Cluster) -> Premise:
-        _require_sources(facts, self.node, self.guests)
-        volumes = volumes_to_salvage(facts, self.node, self.guests)
-        reasons = dict(_unchecked_restored_guests(facts, self.node, self.guests, volumes))
-        blocked = tuple(sorted((reasons | dict(_blocked_guests(facts, self.node, self.guests))).items()))
+    def premise(self, cluster: Cluster) -> Premise:
+        _require_sources(cluster, self.node, self.guests)
+        volumes = volumes_to_salvage(cluster, self.node, self.guests)
+        reasons = dict(_unchecked_restored_guests(cluster, self.node, self.guests, volumes))
+        blocked = tuple(sorted((reasons | dict(_blocked_guests(cluster, self.node, self.guests))).items()))
         if not volumes:
             if blocked:
                 raise Refused(
@@ -416,12 +416,12 @@ class Salvage(Procedure[Premise]):
                         "unless the data is permanently lost, try again", _command(self.node, self.guests)
                     ),
                 )
-            if unread := _unread(facts):
+            if unread := _unread(cluster):
                 raise Refused(
                     f"cannot check {self.node} for unreplicated data: the ZFS volumes on {unread} could not be read"
                 )
             message = f"{self.node} has no unreplicated data that replication would overwrite"
-            raise NothingToDo(message, hint=self._after_salvage(facts))
+            raise NothingToDo(message, hint=self._after_salvage(cluster))
         return Premise(volumes, blocked)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:

@@ -87,15 +87,17 @@ def start_steps(guests: Sequence[Relocated], handover: Takeover) -> tuple[Step, 
     return (*(_start_step(wave, handover) for wave in earlier), _start_step(last, handover, verified=guests))
 
 
-def _failed_start_repairs(facts: Cluster, *, guests: Sequence[Relocated], key: str) -> Iterator[NextStep]:
+def _failed_start_repairs(cluster: Cluster, *, guests: Sequence[Relocated], key: str) -> Iterator[NextStep]:
     """Yield a start for each moved guest that did not come up. A resume repeats only starts that were cancelled."""
-    owners = unanimous_owners(facts).or_else({})
-    tasks = [task_on(facts, node=guest.target, task=takeover_checks.task_name("start", guest, key)) for guest in guests]
+    owners = unanimous_owners(cluster).or_else({})
+    tasks = [
+        task_on(cluster, node=guest.target, task=takeover_checks.task_name("start", guest, key)) for guest in guests
+    ]
     if any(task and (task.running or task.exit == REFUSED) for task in tasks):
         return
     for guest, task in zip(guests, tasks, strict=True):
         if task is not None and owners.get(guest.vmid) == guest.target:
-            yield from guest_repairs(facts, promise=promise_of(guest))
+            yield from guest_repairs(cluster, promise=promise_of(guest))
 
 
 def health_step(guests: Sequence[Relocated]) -> VerificationStep:

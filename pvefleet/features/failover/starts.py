@@ -37,33 +37,33 @@ DEFAULT_START = StartPolicy.UNLESS_STOPPED
 
 
 @cached_per_facts
-def known_states(facts: Cluster, lost: str) -> Mapping[int, bool]:
+def known_states(cluster: Cluster, lost: str) -> Mapping[int, bool]:
     """Return whether each guest was running on the node *lost*, for the guests whose state the black box has.
 
     If the node outlived its record for long, a guest that was stopped then may have been started since.
     """
-    guests = last_seen_guests(facts, lost).values()
-    if guests and _has_outlived_record(facts, lost):
+    guests = last_seen_guests(cluster, lost).values()
+    if guests and _has_outlived_record(cluster, lost):
         return {guest.vmid: True for guest in guests if guest.was_running}
     return {guest.vmid: guest.was_running for guest in guests if guest.was_running or guest.state == "stopped"}
 
 
-def _has_outlived_record(facts: Cluster, lost: str) -> bool:
+def _has_outlived_record(cluster: Cluster, lost: str) -> bool:
     """Compare the record with the node's last LRM status. The node's own clock dates both."""
-    recorded = last_seen_at(facts, lost) or 0.0
-    statuses = (lrm.status for lrm in facts.ha.lrms if lrm.name == lost and lrm.status)
+    recorded = last_seen_at(cluster, lost) or 0.0
+    statuses = (lrm.status for lrm in cluster.ha.lrms if lrm.name == lost and lrm.status)
     return any((status.timestamp or 0) - recorded > STALE_SECONDS for status in statuses)
 
 
 @cached_per_facts
-def forecast_states(facts: Cluster, node: str) -> Mapping[int, bool]:
+def forecast_states(cluster: Cluster, node: str) -> Mapping[int, bool]:
     """Return what :func:`known_states` would return if *node* failed now."""
-    responding = facts.responding_node(node)
+    responding = cluster.responding_node(node)
     if responding is None:
-        return known_states(facts, node)
+        return known_states(cluster, node)
     if responding.agent is None:
         return {}
-    guests = (guest for guest in facts.guests if guest.node == node)
+    guests = (guest for guest in cluster.guests if guest.node == node)
     return {guest.vmid: guest.state is not GuestState.STOPPED for guest in guests}
 
 
@@ -80,10 +80,10 @@ def is_wanted_running(policy: StartPolicy, guest: Needs, was_running: bool | Non
 
 
 def start_notes(
-    facts: Cluster, policy: StartPolicy, lost: str, guests: Sequence[Relocated], *, selector: str, now: float
+    cluster: Cluster, policy: StartPolicy, lost: str, guests: Sequence[Relocated], *, selector: str, now: float
 ) -> Iterator[str]:
     """Yield the lines of a plan that say what the starts rest on, and why and until when other guests stay stopped."""
-    states, recorded = known_states(facts, lost), last_seen_at(facts, lost)
+    states, recorded = known_states(cluster, lost), last_seen_at(cluster, lost)
     if policy in (StartPolicy.WAS_RUNNING, StartPolicy.UNLESS_STOPPED) and recorded is not None:
         yield f"guests start by a black box record that is {span(max(0.0, now - recorded))} old"
     elif policy is StartPolicy.WAS_RUNNING:
@@ -94,7 +94,7 @@ def start_notes(
     by_reason: dict[str, list[Relocated]] = {}
     for guest in guests:
         if not guest.start:
-            by_reason.setdefault(_why_not_started(facts, policy, guest, states.get(guest.vmid)), []).append(guest)
+            by_reason.setdefault(_why_not_started(cluster, policy, guest, states.get(guest.vmid)), []).append(guest)
     for reason, stopped in by_reason.items():
         yield from impact_line(f"moved but not started ({reason})", stopped)
     if later := [guest.vmid for stopped in by_reason.values() for guest in stopped if not guest.needs_rollback]:
@@ -120,12 +120,12 @@ def _assumption_notes(assumed: Sequence[Relocated], selector: str, *, is_only_gu
         yield f"exclude any that was stopped on purpose, as in --guests {example}"
 
 
-def _why_not_started(facts: Cluster, policy: StartPolicy, guest: Relocated, was_running: bool | None) -> str:
+def _why_not_started(cluster: Cluster, policy: StartPolicy, guest: Relocated, was_running: bool | None) -> str:
     if guest.needs_rollback:
         return "interrupted rollback"
     if guest.lacks_to_start:
         return "missing a device, file or key"
-    if site_held_for(facts, guest.vmid) or guest.vmid in held_guests(facts).or_else(()):
+    if site_held_for(cluster, guest.vmid) or guest.vmid in held_guests(cluster).or_else(()):
         return "held"
     if policy is StartPolicy.NONE:
         return "--start none"

@@ -27,39 +27,39 @@ from pvefleet.model.verdict import MET, Verdict, unmet
 from pvefleet.model.verdict import failed_permanently as given_up
 
 
-def owned_by_source_or_target(facts: Cluster, *, lost: str, guests: Iterable[TargetedGuest]) -> Verdict:
+def owned_by_source_or_target(cluster: Cluster, *, lost: str, guests: Iterable[TargetedGuest]) -> Verdict:
     """Check that each guest is owned either by the failed node or already by its target.
 
     Several nodes may have to run the moves, so an interrupted step continues with the remaining guests.
     """
-    known = unanimous_owners(facts).or_none
+    known = unanimous_owners(cluster).or_none
     if known is None:
         return OWNERS_DISAGREE
     elsewhere = [guest.vmid for guest in guests if known.get(guest.vmid) not in (lost, guest.target)]
     return unmet(f"{lost} no longer owns {format_vmids(elsewhere)}") if elsewhere else MET
 
 
-def is_down_or_rejoined(facts: Cluster, *, node: str) -> Verdict:
+def is_down_or_rejoined(cluster: Cluster, *, node: str) -> Verdict:
     """Check that *node* is confirmed down, or has rejoined and agrees on the owners. Otherwise it may run guests."""
-    if any(member.name == node for member in facts.quorate_nodes):
-        return MET if unanimous_owners(facts).is_read else OWNERS_DISAGREE
-    return are_confirmed_down(facts, names=(node,))
+    if any(member.name == node for member in cluster.quorate_nodes):
+        return MET if unanimous_owners(cluster).is_read else OWNERS_DISAGREE
+    return are_confirmed_down(cluster, names=(node,))
 
 
-def never_ran_on_target(facts: Cluster, *, guests: Sequence[Relocated], lost: str) -> Verdict:
+def never_ran_on_target(cluster: Cluster, *, guests: Sequence[Relocated], lost: str) -> Verdict:
     """Check that none of these guests has run on its target node, so that its old disks still hold all its data.
 
     ZFS counts written bytes from the newest snapshot, so a later snapshot would hide writes and also fails the check.
     Guests that the node *lost* still owns were never moved and are skipped.
     """
-    known = unanimous_owners(facts).or_none
+    known = unanimous_owners(cluster).or_none
     if known is None:
         return OWNERS_DISAGREE
-    pools = {name: pool_of(facts, name) for name in {guest.target for guest in guests}}
+    pools = {name: pool_of(cluster, name) for name in {guest.target for guest in guests}}
     for guest in guests:
         if known.get(guest.vmid) == lost:
             continue
-        if is_running_on_target(facts, guest):
+        if is_running_on_target(cluster, guest):
             return unmet(f"guest {guest.vmid} is running on {guest.target}")
         pool = pools[guest.target]
         for name in guest.disks:
@@ -77,23 +77,23 @@ def _is_newest(pool: Pool, dataset: str, snapshot: str) -> bool:
     return last is not None and last.name == snapshot
 
 
-def moved_or_failed(facts: Cluster, *, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
+def moved_or_failed(cluster: Cluster, *, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
     """Check that each guest has left the failed node, or that its move is known to have failed."""
-    known = unanimous_owners(facts).or_none
+    known = unanimous_owners(cluster).or_none
     if known is None:
         return OWNERS_DISAGREE
-    left = [guest.vmid for guest in guests if known.get(guest.vmid) == lost and not _move_failure(facts, guest, key)]
+    left = [guest.vmid for guest in guests if known.get(guest.vmid) == lost and not _move_failure(cluster, guest, key)]
     return unmet(f"{lost} still owns {format_vmids(left)}") if left else MET
 
 
-def _move_failure(facts: Cluster, guest: TargetedGuest, key: str) -> str:
+def _move_failure(cluster: Cluster, guest: TargetedGuest, key: str) -> str:
     """Return why the guest was not moved from its node, or an empty string if no failure is known."""
-    return _failure(facts, task_name("take", guest, key)) or _failure(facts, task_name("back", guest, key))
+    return _failure(cluster, task_name("take", guest, key)) or _failure(cluster, task_name("back", guest, key))
 
 
-def _failure(facts: Cluster, name: str) -> str:
+def _failure(cluster: Cluster, name: str) -> str:
     """Return the error of the task *name* on any node; empty if it is still running or has not failed."""
-    tasks = (task_on(facts, node=node.name, task=name) for node in facts.responding_nodes)
+    tasks = (task_on(cluster, node=node.name, task=name) for node in cluster.responding_nodes)
     return next((task.failure for task in tasks if task is not None and task.failure), "")
 
 
@@ -105,7 +105,7 @@ def task_name(action: str, guest: TargetedGuest, key: str) -> str:
     return f"{action}-{guest.vmid}-{key}"
 
 
-def starts_have_ended(facts: Cluster, *, guests: Sequence[TargetedGuest], key: str) -> Verdict:
+def starts_have_ended(cluster: Cluster, *, guests: Sequence[TargetedGuest], key: str) -> Verdict:
     """Check that each guest's start has ended, successfully or not, so that later guests can start.
 
     A start that was cancelled in the queue, or of which the node has no record, must be issued again. Waiting does not
@@ -114,13 +114,13 @@ def starts_have_ended(facts: Cluster, *, guests: Sequence[TargetedGuest], key: s
     held: dict[str, list[int]] = {}
     missing: list[int] = []
     for guest in guests:
-        node = facts.responding_node(guest.target)
+        node = cluster.responding_node(guest.target)
         if not (node and node[TASKS].is_read):
             return unmet(f"the background tasks on {guest.target} could not be read")
-        task = task_on(facts, node=guest.target, task=task_name("start", guest, key))
+        task = task_on(cluster, node=guest.target, task=task_name("start", guest, key))
         if task is not None and task.running:
             return unmet(f"guest {guest.vmid}: {task.last_line or 'start in progress'}")
-        if task is None and not is_running_on_target(facts, guest):
+        if task is None and not is_running_on_target(cluster, guest):
             missing.append(guest.vmid)
         if task is not None and task.exit == REFUSED:
             held.setdefault(task.last_line, []).append(guest.vmid)
@@ -130,26 +130,26 @@ def starts_have_ended(facts: Cluster, *, guests: Sequence[TargetedGuest], key: s
     return given_up(why) if why else MET
 
 
-def all_failed_over(facts: Cluster, *, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
+def all_failed_over(cluster: Cluster, *, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
     """Check that each guest is on its target and is running if it should be. Report why for guests that failed."""
-    known = unanimous_owners(facts).or_none
+    known = unanimous_owners(cluster).or_none
     if known is None:
         return OWNERS_DISAGREE
     waiting, failed, ended = [], [], False
     for guest in guests:
         if known.get(guest.vmid) == lost:
-            why, what = _move_failure(facts, guest, key), f"was not moved from {lost}"
+            why, what = _move_failure(cluster, guest, key), f"was not moved from {lost}"
         elif guest.start and (owner := known.get(guest.vmid)) != guest.target:
             why, what = f"it has been moved to {owner}" if owner else "it has been deleted", f"is not on {guest.target}"
         elif guest.start:
-            if is_running_on_target(facts, guest):
+            if is_running_on_target(cluster, guest):
                 continue
-            why, what = _failure(facts, task_name("start", guest, key)), "failed to start"
-            task = task_on(facts, node=guest.target, task=task_name("start", guest, key))
+            why, what = _failure(cluster, task_name("start", guest, key)), "failed to start"
+            task = task_on(cluster, node=guest.target, task=task_name("start", guest, key))
             if not why and task is not None and not task.running:
                 why, what, ended = "check its console for the cause", "started and then stopped", True
         else:
-            why, what = _failure(facts, task_name("unlock", guest, key)), "is still locked"
+            why, what = _failure(cluster, task_name("unlock", guest, key)), "is still locked"
             if not why:
                 continue
         if why:
@@ -161,10 +161,10 @@ def all_failed_over(facts: Cluster, *, guests: Sequence[Relocated], lost: str, k
     return replace(given_up("; ".join(failed)), needs_second_poll=ended) if failed else MET
 
 
-def vms_running_in_qemu(facts: Cluster, *, guests: Sequence[TargetedGuest]) -> Verdict:
+def vms_running_in_qemu(cluster: Cluster, *, guests: Sequence[TargetedGuest]) -> Verdict:
     """Check that QEMU reports these VMs as running. A VM with a failed disk is paused while its process lives on."""
     for guest in guests:
-        machine = machine_state(facts, guest.target, guest.vmid)
+        machine = machine_state(cluster, guest.target, guest.vmid)
         if machine is None:
             return unmet(f"the QEMU status of VM {guest.vmid} on {guest.target} could not be read")
         if machine.status != RUNNING:
@@ -183,15 +183,15 @@ def rollback_record(guest: Relocated, key: str) -> str:
     return task_name("rolled", guest, key or str(guest.moment))
 
 
-def disks_rolled_back(facts: Cluster, *, node: str, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
+def disks_rolled_back(cluster: Cluster, *, node: str, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
     """Check that each guest's disks are rolled back, or that the guest has moved or its rollback has failed."""
-    known, pool = unanimous_owners(facts).or_none, pool_of(facts, node)
+    known, pool = unanimous_owners(cluster).or_none, pool_of(cluster, node)
     for guest in guests:
-        if (known is not None and known.get(guest.vmid) != lost) or _failure(facts, task_name("back", guest, key)):
+        if (known is not None and known.get(guest.vmid) != lost) or _failure(cluster, task_name("back", guest, key)):
             continue
         if pool is None:
             return unmet(f"the ZFS pools of {node} could not be read")
-        record = task_on(facts, node=node, task=rollback_record(guest, key))
+        record = task_on(cluster, node=node, task=rollback_record(guest, key))
         for name in guest.back:
             if not _is_newest(pool, name, guest.snapshot):
                 return unmet(f"ZFS volume {name} on {node} has not been rolled back to {guest.snapshot}")
@@ -200,21 +200,21 @@ def disks_rolled_back(facts: Cluster, *, node: str, guests: Sequence[Relocated],
     return MET
 
 
-def replicas_match_plan(facts: Cluster, *, guests: Sequence[Relocated], lost: str, key: str, since: int) -> Verdict:
+def replicas_match_plan(cluster: Cluster, *, guests: Sequence[Relocated], lost: str, key: str, since: int) -> Verdict:
     """Check that all disks of each guest that has yet to start end with the planned snapshot.
 
     After the plan was made, an import may have completed a snapshot, or its error handler may have removed one. A guest
     that has moved may have snapshots of its own, which are those from after the Unix time *since*.
     """
-    known = unanimous_owners(facts).or_none
+    known = unanimous_owners(cluster).or_none
     if known is None:
         return OWNERS_DISAGREE
-    pools = {name: pool_of(facts, name) for name in {guest.target for guest in guests}}
+    pools = {name: pool_of(cluster, name) for name in {guest.target for guest in guests}}
     for guest in guests:
         owner, pool = known.get(guest.vmid), pools[guest.target]
-        if not guest.disks or owner not in (lost, guest.target) or is_running_on_target(facts, guest):
+        if not guest.disks or owner not in (lost, guest.target) or is_running_on_target(cluster, guest):
             continue
-        if _failure(facts, task_name("back", guest, key)):
+        if _failure(cluster, task_name("back", guest, key)):
             continue
         if pool is None:
             return unmet(f"the ZFS pools of {guest.target} could not be read")
@@ -235,16 +235,18 @@ def replicas_match_plan(facts: Cluster, *, guests: Sequence[Relocated], lost: st
     return MET
 
 
-def unlocked_or_failed(facts: Cluster, *, guest: Relocated, lost: str, key: str) -> Verdict:
+def unlocked_or_failed(cluster: Cluster, *, guest: Relocated, lost: str, key: str) -> Verdict:
     """Check that the guest is unlocked on its target, or that it was not moved or the unlock has failed."""
-    if unanimous_owners(facts).or_else({}).get(guest.vmid) == lost or _failure(facts, task_name("unlock", guest, key)):
+    if unanimous_owners(cluster).or_else({}).get(guest.vmid) == lost or _failure(
+        cluster, task_name("unlock", guest, key)
+    ):
         return MET
-    return is_unlocked_on_target(facts, guest=guest)
+    return is_unlocked_on_target(cluster, guest=guest)
 
 
-def ignored_by_ha_or_failed(facts: Cluster, *, sids: Sequence[str], key: str) -> Verdict:
+def ignored_by_ha_or_failed(cluster: Cluster, *, sids: Sequence[str], key: str) -> Verdict:
     """Check that HA ignores each resource, or that its release has failed. Such a guest stays and blocks no other."""
-    resources = facts.ha.resources.value
+    resources = cluster.ha.resources.value
     held = [sid for sid in sids if sid in resources and resources[sid].state != "ignored"]
-    held = [sid for sid in held if not _failure(facts, f"take-{sid.partition(':')[2]}-{key}")]
+    held = [sid for sid in held if not _failure(cluster, f"take-{sid.partition(':')[2]}-{key}")]
     return unmet(f"HA still manages {', '.join(held)}") if held else MET

@@ -32,8 +32,8 @@ def run_what_if(fleet: Fleet, *, lost: str, drain: str, rule: str, request: Rule
     elif request != RuleRequest():
         raise UsageError("rule options require --add-rule", hint="pass --add-rule NAME, or omit the rule options")
     scenario = Scenario(_split_names(lost), _split_names(drain), rule, request)
-    facts = fleet.facts(*_READS, *((REPLICATION, ZFS, BLACK_BOX) if lost else (REPLICATION_CONFIG,)))
-    return simulate_scenario(facts, scenario, forecast_failover)
+    cluster = fleet.facts(*_READS, *((REPLICATION, ZFS, BLACK_BOX) if lost else (REPLICATION_CONFIG,)))
+    return simulate_scenario(cluster, scenario, forecast_failover)
 
 
 def _split_names(text: str) -> tuple[str, ...]:

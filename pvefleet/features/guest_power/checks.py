@@ -25,37 +25,37 @@ QEMU_READS = frozenset({MACHINE_STATES})
 _START_TASKS = ("qmstart", "vzstart")
 
 
-def was_read(facts: Cluster, name: str) -> bool:
+def was_read(cluster: Cluster, name: str) -> bool:
     """Return whether it is known which guests a node is running."""
-    node = facts.responding_node(name)
+    node = cluster.responding_node(name)
     return bool(node and node.guest_processes.or_none)
 
 
-def can_overrule_shutdown(facts: Cluster, name: str) -> bool:
+def can_overrule_shutdown(cluster: Cluster, name: str) -> bool:
     """Return whether ``qm stop`` and ``pct stop`` on the node have ``--overrule-shutdown``. Assume so if unknown."""
-    node = facts.responding_node(name)
+    node = cluster.responding_node(name)
     return node is None or not () < pve_release(node) < OVERRULE_SHUTDOWN_SINCE
 
 
-def qemu_state(facts: Cluster, guest: PowerGuest) -> str:
+def qemu_state(cluster: Cluster, guest: PowerGuest) -> str:
     """Return QEMU's state of a running VM, such as ``running`` or ``paused``; empty if it is unknown."""
-    machine = machine_state(facts, guest.node, guest.vmid)
+    machine = machine_state(cluster, guest.node, guest.vmid)
     return machine.status if machine else ""
 
 
-def instance_of(facts: Cluster, guest: PowerGuest) -> str | None:
+def instance_of(cluster: Cluster, guest: PowerGuest) -> str | None:
     """Return the identifier of the guest's process: empty if it has none, None if that is unknown."""
-    node = facts.responding_node(guest.node)
+    node = cluster.responding_node(guest.node)
     seen = node.get(GUEST_INSTANCES) if node else None
     return None if seen is None or not seen.is_read else seen.value.get(guest.vmid, "")
 
 
-def managed_state(facts: Cluster, guest: PowerGuest) -> str | None:
+def managed_state(cluster: Cluster, guest: PowerGuest) -> str | None:
     """Return the requested HA state if ``qm`` and ``pct`` leave the guest to HA, else empty; None if it is unknown."""
-    node = facts.responding_node(guest.node)
-    if node and in_no_cluster(node) and guest.node in facts.outside_hosts:
+    node = cluster.responding_node(guest.node)
+    if node and in_no_cluster(node) and guest.node in cluster.outside_hosts:
         return ""
-    ha = facts.ha
+    ha = cluster.ha
     if not ha.resources.is_read:
         return None
     state = settings_of(ha.resources.value[guest.sid]).state if guest.sid in ha.resources.value else IGNORED
@@ -65,55 +65,57 @@ def managed_state(facts: Cluster, guest: PowerGuest) -> str | None:
     return "" if state == IGNORED or (disarm and disarm.mode == "ignore") else state
 
 
-def other_nodes_running(facts: Cluster, guest: PowerGuest) -> tuple[str, ...]:
+def other_nodes_running(cluster: Cluster, guest: PowerGuest) -> tuple[str, ...]:
     """Return the cluster nodes other than its owner that are known to run the guest."""
-    outside = facts.outside_hosts
-    others = (node for node in facts.responding_nodes if node.name != guest.node and node.name not in outside)
+    outside = cluster.outside_hosts
+    others = (node for node in cluster.responding_nodes if node.name != guest.node and node.name not in outside)
     return () if guest.node in outside else gates.nodes_running(others, guest.vmid, guest.type)
 
 
-def last_task(facts: Cluster, guest: PowerGuest) -> GuestTask | None:
+def last_task(cluster: Cluster, guest: PowerGuest) -> GuestTask | None:
     """Return the Proxmox VE task that last started, stopped or migrated the guest on its node."""
-    return _last_tasks(facts).get((guest.node, guest.vmid))
+    return _last_tasks(cluster).get((guest.node, guest.vmid))
 
 
 @cached_per_facts
-def _last_tasks(facts: Cluster) -> Mapping[tuple[str, int | None], GuestTask]:
-    listings = ((node.name, seen.or_none) for node in facts.responding_nodes if (seen := node.get(GUEST_TASKS)))
+def _last_tasks(cluster: Cluster) -> Mapping[tuple[str, int | None], GuestTask]:
+    listings = ((node.name, seen.or_none) for node in cluster.responding_nodes if (seen := node.get(GUEST_TASKS)))
     return {(name, task.vmid): task for name, listing in listings if listing for task in listing.tasks}
 
 
-def can_start_guests(facts: Cluster, *, node: str) -> Verdict:
+def can_start_guests(cluster: Cluster, *, node: str) -> Verdict:
     """Check that the node has quorum, or is in no cluster, and that its /etc/pve is writable."""
-    quorate = MET if _is_standalone(facts, node) else gates.has_quorum(facts, node=node)
-    return cluster_health.is_pmxcfs_writable(facts, node=node) if quorate.met else quorate
+    quorate = MET if _is_standalone(cluster, node) else gates.has_quorum(cluster, node=node)
+    return cluster_health.is_pmxcfs_writable(cluster, node=node) if quorate.met else quorate
 
 
-def _is_standalone(facts: Cluster, name: str) -> bool:
-    node = facts.responding_node(name)
+def _is_standalone(cluster: Cluster, name: str) -> bool:
+    node = cluster.responding_node(name)
     return node is not None and in_no_cluster(node)
 
 
-def no_other_node_runs(facts: Cluster, *, guest: PowerGuest) -> Verdict:
+def no_other_node_runs(cluster: Cluster, *, guest: PowerGuest) -> Verdict:
     """Check that no other node is known to run the guest. This needs no quorum."""
-    others = other_nodes_running(facts, guest)
+    others = other_nodes_running(cluster, guest)
     return failed_permanently(f"{guest.short_label} is running on {', '.join(others)}") if others else MET
 
 
-def is_owned_and_runs_nowhere_else(facts: Cluster, *, guest: PowerGuest) -> Verdict:
+def is_owned_and_runs_nowhere_else(cluster: Cluster, *, guest: PowerGuest) -> Verdict:
     """Check that the guest's node still owns it, and that no other node is known to run it.
 
     The plan has judged the nodes that it could not read. A node that stops responding later cannot have started the
     guest, because only the owner of the configuration can.
     """
-    if not (verdict := no_other_node_runs(facts, guest=guest)).met:
+    if not (verdict := no_other_node_runs(cluster, guest=guest)).met:
         return verdict
-    return MET if _is_standalone(facts, guest.node) else gates.still_owns(facts, node=guest.node, vmids=(guest.vmid,))
+    return (
+        MET if _is_standalone(cluster, guest.node) else gates.still_owns(cluster, node=guest.node, vmids=(guest.vmid,))
+    )
 
 
-def is_managed_as_planned(facts: Cluster, *, guest: PowerGuest) -> Verdict:
+def is_managed_as_planned(cluster: Cluster, *, guest: PowerGuest) -> Verdict:
     """Check that HA has neither taken over nor released the guest since the plan. HA forces a shutdown."""
-    state = managed_state(facts, guest)
+    state = managed_state(cluster, guest)
     if state is None:
         return unmet("the HA configuration could not be read")
     if bool(state) == bool(guest.ha_state):
@@ -121,16 +123,16 @@ def is_managed_as_planned(facts: Cluster, *, guest: PowerGuest) -> Verdict:
     return failed_permanently(f"{guest.short_label} is {'now' if state else 'no longer'} managed by HA")
 
 
-def task_had_effect(facts: Cluster, *, guest: PowerGuest, task: str, effect: Check) -> Verdict:
+def task_had_effect(cluster: Cluster, *, guest: PowerGuest, task: str, effect: Check) -> Verdict:
     """Check that the queued *task* has ended and that *effect* holds. A failure quotes Proxmox VE's task log.
 
     The exit status does not decide: a start fails if the node has just started the guest itself.
     """
-    ended = detached_tasks.queued_task_succeeded(facts, node=guest.node, task=task)
+    ended = detached_tasks.queued_task_succeeded(cluster, node=guest.node, task=task)
     if not (ended.met or ended.final):
         return ended
-    result, native = effect(facts), last_task(facts, guest)
-    if result.met or not was_read(facts, guest.node):
+    result, native = effect(cluster), last_task(cluster, guest)
+    if result.met or not was_read(cluster, guest.node):
         return result
     if native and native.ended_at is None:
         return unmet(f"task {native.type} is running on {guest.node}")
@@ -147,27 +149,27 @@ def _quote(task: GuestTask) -> str:
     return f"task {task.type} failed: {'; '.join(task.errors)}"
 
 
-def is_running_in_qemu(facts: Cluster, *, guest: PowerGuest) -> Verdict:
+def is_running_in_qemu(cluster: Cluster, *, guest: PowerGuest) -> Verdict:
     """Check that QEMU executes the VM."""
-    state = qemu_state(facts, guest)
+    state = qemu_state(cluster, guest)
     return MET if state in (RUNNING, FROZEN) else unmet(f"QEMU's state of {guest.short_label} is {state or 'unknown'}")
 
 
-def old_process_has_ended(facts: Cluster, *, guest: PowerGuest) -> Verdict:
+def old_process_has_ended(cluster: Cluster, *, guest: PowerGuest) -> Verdict:
     """Check that the process that ran the guest before the reboot is gone."""
-    instance = instance_of(facts, guest)
+    instance = instance_of(cluster, guest)
     if instance is None:
         return unmet(f"the running guests on {guest.node} could not be read")
     return unmet(f"{guest.short_label} has not shut down") if instance == guest.instance else MET
 
 
-def runs_after_reboot(facts: Cluster, *, guest: PowerGuest) -> Verdict:
+def runs_after_reboot(cluster: Cluster, *, guest: PowerGuest) -> Verdict:
     """Check that the guest runs in a new process. A VM is started only some seconds after ``qm reboot`` has ended."""
-    shut_down = old_process_has_ended(facts, guest=guest)
+    shut_down = old_process_has_ended(cluster, guest=guest)
     if not shut_down.met:
         return shut_down
-    verdict = guest_state.guests_as_promised(facts, promises=(guest.promise(running=True),))
-    native = last_task(facts, guest)
+    verdict = guest_state.guests_as_promised(cluster, promises=(guest.promise(running=True),))
+    native = last_task(cluster, guest)
     if verdict.met or guest.ha_state:
         return verdict
     if native and native.errors:
@@ -177,14 +179,14 @@ def runs_after_reboot(facts: Cluster, *, guest: PowerGuest) -> Verdict:
     return replace(verdict, final=False, needs_second_poll=False)
 
 
-def ha_has_accepted_request(facts: Cluster, *, guest: PowerGuest, running: bool) -> Verdict:
+def ha_has_accepted_request(cluster: Cluster, *, guest: PowerGuest, running: bool) -> Verdict:
     """Check that the requested HA state has changed. ``ha-manager`` exits 0 even if the CRM drops a request."""
-    state = managed_state(facts, guest)
+    state = managed_state(cluster, guest)
     if state is None:
         return unmet("the HA configuration could not be read")
     if state and (state == STARTED) == running:
         return MET
-    ha = facts.ha
+    ha = cluster.ha
     queue = ha.files.commands.or_none if ha.files else None
     written_at = (ha.manager.timestamp if ha.manager else None) or 0
     # The CRM empties its queue at the start of a cycle, and writes its status at the end.

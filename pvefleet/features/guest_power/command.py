@@ -62,17 +62,17 @@ def start_guests(fleet: Fleet, guests: str, *, was_running: bool, off: Sequence[
             raise UsageError("specify the guests to start, or --was-running", hint=suggest(TaskCall("guest.start 100")))
         return replace(change_power(fleet, StartGuests, guests), off=statements)
     parse(guests or ALL_GUESTS)
-    facts, on = fleet.facts(*SECTIONS, LAST_SHUTDOWN), fleet.selected_node_names
-    if not facts.responding_nodes and (error := facts.nodes[0].error):
+    cluster, on = fleet.facts(*SECTIONS, LAST_SHUTDOWN), fleet.selected_node_names
+    if not cluster.responding_nodes and (error := cluster.nodes[0].error):
         raise error
-    if not facts.guest_inventory.known:
+    if not cluster.guest_inventory.known:
         raise Refused("no node returned the guest list", hint=suggest(TaskCall("cluster.status")))
-    if not guests and not on and (shutdown := next(pending_start_findings(facts), None)):
+    if not guests and not on and (shutdown := next(pending_start_findings(cluster), None)):
         # Its guests count as stopped deliberately, and only cluster.start also restores HA and onboot.
         raise Refused(
             shutdown.message, hint=pvefleet_step("start the guests that ran before it", TaskCall("cluster.start"))
         )
-    choice = choose_guests(facts, guests, on)
+    choice = choose_guests(cluster, guests, on)
     vmids = ",".join(map(str, choice.vmids))
     if choice.unknown:
         reasons = "; ".join(f"on {node}: {reason}" for node, reason in choice.unknown.items())

@@ -62,21 +62,21 @@ class DiscardOwed(Procedure[Premise]):
     def confirmation(self, premise: Premise | None) -> Confirmation:
         return Confirmation("discard the hold" if premise and premise.holds else "")
 
-    def premise(self, facts: Cluster) -> Premise:
-        starts, held = owed.recorded_starts(facts).or_none, owed.held_guests(facts).or_none
+    def premise(self, cluster: Cluster) -> Premise:
+        starts, held = owed.recorded_starts(cluster).or_none, owed.held_guests(cluster).or_none
         status = suggest(TaskCall("cluster.status"))
-        if starts is None or held is None or not facts.guest_inventory.known:
+        if starts is None or held is None or not cluster.guest_inventory.known:
             raise Refused("no node returned the guests with their holds and pending starts", hint=status)
-        ended, guests = owed.ended_holds(facts), facts.guests_by_vmid
-        vmids = self._select(facts, {*starts, *held, *ended})
+        ended, guests = owed.ended_holds(cluster), cluster.guests_by_vmid
+        vmids = self._select(cluster, {*starts, *held, *ended})
         if not any(vmid in starts or vmid in held or vmid in ended for vmid in vmids):
-            if shutdown := next(pending_start_findings(facts), None):
+            if shutdown := next(pending_start_findings(cluster), None):
                 discard = pvefleet_step("", TaskCall("cluster.start --discard"), condition="to start no guest at all")
                 raise Refused(shutdown.message, hint=(discard, status))
             raise NothingToDo("no selected guest is held or waiting for a start")
-        names = [node.name for node in facts.responding_nodes]
-        members = [name for name in names if name not in facts.outside_hosts] or names
-        node = next((name for name in members if is_pmxcfs_writable(facts, node=name).met), "")
+        names = [node.name for node in cluster.responding_nodes]
+        members = [name for name in names if name not in cluster.outside_hosts] or names
+        node = next((name for name in members if is_pmxcfs_writable(cluster, node=name).met), "")
         if not node:
             raise Refused("/etc/pve is not writable on any node", hint=status)
         return Premise(
@@ -86,16 +86,16 @@ class DiscardOwed(Procedure[Premise]):
             gone=tuple(vmid for vmid in vmids if vmid in ended or (vmid in held and vmid not in guests)),
         )
 
-    def _select(self, facts: Cluster, recorded: Collection[int]) -> list[int]:
-        selector, scope = parse(self.guests), selector_scope(facts, facts.guest_inventory)
+    def _select(self, cluster: Cluster, recorded: Collection[int]) -> list[int]:
+        selector, scope = parse(self.guests), selector_scope(cluster, cluster.guest_inventory)
         named = {term.first for term in selector.terms if term.kind is TermKind.RANGE}
         nodes = {guest.vmid: guest.node for guest in scope.guests}
         deleted = [Candidate(vmid, "", "", False, frozenset(), "") for vmid in {*recorded, *named} - nodes.keys()]
         vmids = select(selector, replace(scope, guests=(*scope.guests, *deleted))).vmids
         return sorted(vmid for vmid in vmids if not self.on or nodes.get(vmid) in (*self.on, None))
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
-        lines, held = [], owed.held_guests(facts).or_else({})
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
+        lines, held = [], owed.held_guests(cluster).or_else({})
         if premise.starts:
             lines.append(f"not started, and no longer reported: {format_vmids(premise.starts)}")
         if premise.holds:

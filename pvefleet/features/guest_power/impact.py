@@ -17,20 +17,20 @@ def labels(guests: Sequence[PowerGuest]) -> str:
     return listed([guest.short_label for guest in guests])
 
 
-def impact_lines(facts: Cluster, premise: Premise, action: Action) -> Iterator[str]:
+def impact_lines(cluster: Cluster, premise: Premise, action: Action) -> Iterator[str]:
     """Yield up to three lines."""
     own = _start if action is Action.START else _DESCRIPTIONS[action]
-    if line := "; ".join(own(facts, premise.guests)):
+    if line := "; ".join(own(cluster, premise.guests)):
         yield line
-    disarmed = () if premise.to_hold else _disarmed(facts, premise.guests, action)
-    if line := "; ".join((*_through_ha(facts, premise.guests, action), *disarmed)):
+    disarmed = () if premise.to_hold else _disarmed(cluster, premise.guests, action)
+    if line := "; ".join((*_through_ha(cluster, premise.guests, action), *disarmed)):
         yield line
     if premise.blocked:
         yield f"blocked and left unchanged: {labels([blocked.guest for blocked in premise.blocked])}"
 
 
-def _start(facts: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
-    if offline := [name for name in offline_nodes(facts) if not are_confirmed_down(facts, names=(name,)).met]:
+def _start(cluster: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
+    if offline := [name for name in offline_nodes(cluster) if not are_confirmed_down(cluster, names=(name,)).met]:
         yield (
             f"not checked on {listed(offline)} (offline): a node without quorum cannot start a guest, but still runs "
             "one whose configuration was moved away from it by hand"
@@ -39,17 +39,17 @@ def _start(facts: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
         yield f"the saved RAM of {labels(hibernated)} is restored"
 
 
-def _shutdown(_facts: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
+def _shutdown(_cluster: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
     yield f"downtime for {labels(guests)}"
     if not all(guest.ha_state for guest in guests):
         yield "a non-HA guest that does not shut down in time keeps running"
 
 
-def _stop(_facts: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
+def _stop(_cluster: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
     yield f"power cut for {labels(guests)}: unsaved data is lost, and file systems may need repair"
 
 
-def _reboot(_facts: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
+def _reboot(_cluster: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
     yield f"downtime for {labels(guests)}; pending configuration changes are applied"
     if any(guest.type == "qemu" for guest in guests):
         yield "a VM that does not shut down in time keeps running"
@@ -57,19 +57,19 @@ def _reboot(_facts: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
         yield "pct kills a container that does not shut down in time"
 
 
-def _resume(facts: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
+def _resume(cluster: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
     if hibernated := [guest for guest in guests if guest.hibernated]:
-        yield from _start(facts, hibernated)
+        yield from _start(cluster, hibernated)
 
 
 _DESCRIPTIONS = {Action.SHUTDOWN: _shutdown, Action.STOP: _stop, Action.REBOOT: _reboot, Action.RESUME: _resume}
 
 
-def _through_ha(facts: Cluster, guests: Sequence[PowerGuest], action: Action) -> Iterator[str]:
+def _through_ha(cluster: Cluster, guests: Sequence[PowerGuest], action: Action) -> Iterator[str]:
     managed = [guest for guest in guests if guest.ha_state]
     if not managed or action is Action.RESUME:
         return
-    if action is not Action.REBOOT and not facts.ha.has_active_master:
+    if action is not Action.REBOOT and not cluster.ha.has_active_master:
         yield "no CRM master is active, so the run first waits up to 3 minutes for one"
     if action is Action.START:
         yield f"HA sets {labels(managed)} to started, and may choose another node"
@@ -79,7 +79,7 @@ def _through_ha(facts: Cluster, guests: Sequence[PowerGuest], action: Action) ->
         yield f"HA has no reboot request; it starts {labels(managed)} after the shutdown"
     else:
         yield f"HA sets {labels(managed)} to stopped"
-        services = facts.ha.services
+        services = cluster.ha.services
         if any(guest.sid in services and services[guest.sid].state == "request_stop" for guest in managed):
             yield "a shutdown that HA has already begun cannot be overruled, and runs until its timeout"
     if action is Action.SHUTDOWN:
@@ -89,9 +89,9 @@ def _through_ha(facts: Cluster, guests: Sequence[PowerGuest], action: Action) ->
             yield "an HA container that does not shut down in time keeps running, in HA state error"
 
 
-def _disarmed(facts: Cluster, guests: Sequence[PowerGuest], action: Action) -> Iterator[str]:
+def _disarmed(cluster: Cluster, guests: Sequence[PowerGuest], action: Action) -> Iterator[str]:
     """Name the guests that HA ignores only while it is disarmed, and whose change it will revert afterwards."""
-    resources = facts.ha.resources.or_else({})
+    resources = cluster.ha.resources.or_else({})
     states = {guest: settings_of(resources[guest.sid]).state for guest in guests if guest.sid in resources}
     reverted = [
         guest

@@ -88,9 +88,9 @@ class Assessment:
     stopped: list[PowerGuest] = field(default_factory=list)
 
 
-def assess(facts: Cluster, guests: Iterable[Guest], action: Action, accepted: Collection[str] = ()) -> Assessment:
+def assess(cluster: Cluster, guests: Iterable[Guest], action: Action, accepted: Collection[str] = ()) -> Assessment:
     """Sort *guests* by what *action* means for each. *accepted* holds the accepted risks as ``CODE:SUBJECT``."""
-    judge, result = _Judge(facts, action), Assessment()
+    judge, result = _Judge(cluster, action), Assessment()
     for guest in guests:
         planned = judge.describe(guest)
         obstacles: Sequence[Obstacle] = ()
@@ -112,14 +112,14 @@ def assess(facts: Cluster, guests: Iterable[Guest], action: Action, accepted: Co
 
 
 def obstacle_findings(
-    facts: Cluster, blocked: Mapping[PowerGuest, Sequence[Obstacle]], action: Action
+    cluster: Cluster, blocked: Mapping[PowerGuest, Sequence[Obstacle]], action: Action
 ) -> Iterator[Finding]:
     """Yield one finding for each obstacle, with all guests that it blocks."""
     by_obstacle: dict[Obstacle, list[PowerGuest]] = {}
     for guest, obstacles in blocked.items():
         for obstacle in obstacles:
             by_obstacle.setdefault(obstacle, []).append(guest)
-    votes = max(1, quorum_row(facts, facts.membership).total or 1)
+    votes = max(1, quorum_row(cluster, cluster.membership).total or 1)
     for obstacle, guests in by_obstacle.items():
         vmids = [guest.vmid for guest in guests]
         finding = obstacle.kind.finding(
@@ -131,37 +131,37 @@ def obstacle_findings(
             guests=selector_for(vmids),
             votes=votes,
         )
-        yield with_common_cause(facts, finding)
+        yield with_common_cause(cluster, finding)
 
 
-def offline_nodes(facts: Cluster) -> tuple[str, ...]:
+def offline_nodes(cluster: Cluster) -> tuple[str, ...]:
     """Return the configured nodes that are not members of the main partition and whose guests could not be read."""
-    members = facts.membership
+    members = cluster.membership
     main = members.main.members if members.main else frozenset[int]()
     return tuple(
-        peer.name for peer in members.peers if peer.nodeid not in main and not checks.was_read(facts, peer.name)
+        peer.name for peer in members.peers if peer.nodeid not in main and not checks.was_read(cluster, peer.name)
     )
 
 
-def last_seen_on_offline_node(facts: Cluster, guests: Iterable[Guest]) -> bool:
+def last_seen_on_offline_node(cluster: Cluster, guests: Iterable[Guest]) -> bool:
     """Return whether the start of one of the *guests* needs the evidence that its previous node is down."""
-    judge = _Judge(facts, Action.START)
+    judge = _Judge(cluster, Action.START)
     return any(judge.last_seen_running_on(judge.describe(guest)) for guest in guests)
 
 
 class _Judge:
     """Indexes the facts once, so that the cost is linear in the number of guests."""
 
-    def __init__(self, facts: Cluster, action: Action) -> None:
-        self._facts, self._action = facts, action
-        self._cluster = facts.cluster or "cluster"
-        members = facts.membership
+    def __init__(self, cluster: Cluster, action: Action) -> None:
+        self._facts, self._action = cluster, action
+        self._cluster = cluster.name or "cluster"
+        members = cluster.membership
         self._has_quorum = bool(members.main and members.main.quorate)
-        self._ha = facts.ha
-        self._strays = dict(facts.guest_inventory.running_unowned)
+        self._ha = cluster.ha
+        self._strays = dict(cluster.guest_inventory.running_unowned)
         names = map(members.name_of, sorted(members.main.members)) if members.main else ()
-        self._unread_members = [name for name in names if not checks.was_read(facts, name)]
-        self._last_seen = {name: last_seen_guests(facts, name) for name in offline_nodes(facts)}
+        self._unread_members = [name for name in names if not checks.was_read(cluster, name)]
+        self._last_seen = {name: last_seen_guests(cluster, name) for name in offline_nodes(cluster)}
 
     def describe(self, guest: Guest) -> PowerGuest:
         planned = PowerGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf))
@@ -306,8 +306,8 @@ class _Judge:
         verdict = checks.can_start_guests(self._facts, node=node)
         if verdict.met or (action.powers_off and not planned.ha_state):
             return None
-        facts = self._facts.responding_node(node)
-        if facts is None or not facts.quorum.is_read or gates.has_quorum(self._facts, node=node).met:
+        cluster = self._facts.responding_node(node)
+        if cluster is None or not cluster.quorum.is_read or gates.has_quorum(self._facts, node=node).met:
             return Obstacle(GUEST_NEEDS_QUORUM, node, verdict.why, GUEST_STATE_UNKNOWN.fix)
         subject, cause = self._cluster, "the cluster has no quorum"
         fix: Fix = ()

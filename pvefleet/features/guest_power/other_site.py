@@ -30,29 +30,29 @@ START_READS: Reads = standby.READS | {OtherCluster()}
 _INACTIVE_READS = frozenset({GUESTS, GUEST_CONFIGS})
 
 
-def held_link(facts: Cluster, guest: Guest) -> SiteLink | None:
+def held_link(cluster: Cluster, guest: Guest) -> SiteLink | None:
     """Return the link of a guest that is held for another cluster."""
-    return other_site.link_of(facts, guest) if other_site.site_held_for(facts, guest.vmid) else None
+    return other_site.link_of(cluster, guest) if other_site.site_held_for(cluster, guest.vmid) else None
 
 
-def start_findings(facts: Cluster, guests: Sequence[Guest]) -> Iterator[Finding]:
+def start_findings(cluster: Cluster, guests: Sequence[Guest]) -> Iterator[Finding]:
     """Yield why the other clusters forbid the start of *guests*, or have newer data."""
-    links = {link: guest for guest in guests if (link := held_link(facts, guest))}
-    yield from other_site.start_findings(facts, tuple(links))
-    own = other_site.SiteGuests(facts).by_vmid if links else {}
+    links = {link: guest for guest in guests if (link := held_link(cluster, guest))}
+    yield from other_site.start_findings(cluster, tuple(links))
+    own = other_site.SiteGuests(cluster).by_vmid if links else {}
     # A copy that was started in spite of its hold has the newest data itself.
     used = {vmid for vmid, guest in own.items() if guest.is_used_copy}
-    data_times = {link: _data_time(facts, guest) for link, guest in links.items() if guest.vmid not in used}
-    yield from other_site.newer_data_findings(facts, data_times)
+    data_times = {link: _data_time(cluster, guest) for link, guest in links.items() if guest.vmid not in used}
+    yield from other_site.newer_data_findings(cluster, data_times)
     stopped = (guest.vmid for guest in guests if guest.state is not GuestState.RUNNING)
-    unheld = [vmid for vmid in stopped if not other_site.site_held_for(facts, vmid)]
-    yield from standby.start_findings(facts, unheld, unread_is_note=True)
+    unheld = [vmid for vmid in stopped if not other_site.site_held_for(cluster, vmid)]
+    yield from standby.start_findings(cluster, unheld, unread_is_note=True)
 
 
-def _data_time(facts: Cluster, guest: Guest) -> int:
+def _data_time(cluster: Cluster, guest: Guest) -> int:
     """Return the time of a held guest's data. An original is outdated once a standby has run the guest."""
-    held = held_guests(facts).value[guest.vmid]
-    return held.data_time if held.from_backup or other_site.takeover_of(facts, guest) else 0
+    held = held_guests(cluster).value[guest.vmid]
+    return held.data_time if held.from_backup or other_site.takeover_of(cluster, guest) else 0
 
 
 def with_release(start: ActionStep, guest: PowerGuest) -> tuple[ActionStep, ...]:
@@ -72,14 +72,14 @@ def with_release(start: ActionStep, guest: PowerGuest) -> tuple[ActionStep, ...]
     return start.with_gate(check, reads=reads), release
 
 
-def with_holds(facts: Cluster, premise: Premise, stopped: Sequence[PowerGuest], site: str) -> Premise:
+def with_holds(cluster: Cluster, premise: Premise, stopped: Sequence[PowerGuest], site: str) -> Premise:
     """Return the premise that also holds its guests for *site*, and each *stopped* guest that lacks such a hold."""
-    held = held_guests(facts).or_none
-    nodes = [node.name for node in facts.responding_nodes if checks.can_start_guests(facts, node=node.name).met]
+    held = held_guests(cluster).or_none
+    nodes = [node.name for node in cluster.responding_nodes if checks.can_start_guests(cluster, node=node.name).met]
     if held is None or not nodes:
-        hint = suggest(TaskCall("-H", f"@{facts.cluster}", "cluster.status"))
+        hint = suggest(TaskCall("-H", f"@{cluster.name}", "cluster.status"))
         raise Refused("cannot hold guests: no node is quorate and can read and write /etc/pve", hint=hint)
-    active = {vmid for vmid, guest in other_site.SiteGuests(facts).by_vmid.items() if guest.is_active}
+    active = {vmid for vmid, guest in other_site.SiteGuests(cluster).by_vmid.items() if guest.is_active}
     complete = {vmid for vmid, guest in held.items() if guest.site == site and guest.complete and guest.data_time}
     needs_hold = tuple(sorted(guest.vmid for guest in stopped if guest.vmid not in complete - active))
     # A blocked guest is held too, so that it does not start when its node returns.
@@ -127,7 +127,7 @@ def record_stop_step(vmid: int, *, node: str, by: str, site: str) -> ActionStep:
     )
 
 
-def _are_inactive(facts: Cluster, *, vmids: Sequence[int]) -> Verdict:
-    guests = other_site.SiteGuests(facts).by_vmid
+def _are_inactive(cluster: Cluster, *, vmids: Sequence[int]) -> Verdict:
+    guests = other_site.SiteGuests(cluster).by_vmid
     active = [vmid for vmid in vmids if vmid in guests and guests[vmid].starts_itself]
     return unmet(f"onboot or HA is still enabled for {gates.format_vmids(active)}") if active else MET

@@ -103,9 +103,9 @@ class ChangePower(Procedure[Premise]):
         guests = (*premise.guests, *(blocked.guest for blocked in premise.blocked))
         return f"{self.action.verb} {named([guest.label for guest in guests], 'guest')}"
 
-    def select(self, facts: Cluster) -> SelectedGuests:
+    def select(self, cluster: Cluster) -> SelectedGuests:
         """Return the guests that the options select."""
-        return select_guests(facts, self.guests, self.on)
+        return select_guests(cluster, self.guests, self.on)
 
     def findings(self, facts: Cluster) -> Iterator[Finding]:
         selection, cluster = self.select(facts), facts.cluster or "cluster"
@@ -123,47 +123,47 @@ class ChangePower(Procedure[Premise]):
         pending = assess(facts, selection.guests, self.action, self.accepted) if self.accepted else assessment
         yield from provider_checks.outage_findings(facts, {guest.vmid for guest in pending.pending}, self.action)
 
-    def premise(self, facts: Cluster) -> Premise:
-        selection = self.select(facts)
-        assessment = assess(facts, selection.guests, self.action, self.accepted)
+    def premise(self, cluster: Cluster) -> Premise:
+        selection = self.select(cluster)
+        assessment = assess(cluster, selection.guests, self.action, self.accepted)
         if not assessment.pending:
-            raise self._no_plan(facts, selection, assessment)
-        return self._premise_of(facts, assessment)
+            raise self._no_plan(cluster, selection, assessment)
+        return self._premise_of(cluster, assessment)
 
-    def _premise_of(self, facts: Cluster, assessment: Assessment) -> Premise:
+    def _premise_of(self, cluster: Cluster, assessment: Assessment) -> Premise:
         blocked = tuple(
             BlockedGuest(guest, obstacle.kind.code, obstacle.reason)
             for guest, (obstacle, *_) in assessment.blocked.items()
         )
         uses_ha = any(guest.ha_state for guest in assessment.pending)
-        recorded = owed.recorded_starts(facts).or_else({})
+        recorded = owed.recorded_starts(cluster).or_else({})
         return Premise(
             tuple(assessment.pending),
             blocked,
-            ha_manager_node(facts, facts.ha) if uses_ha else "",
+            ha_manager_node(cluster, cluster.ha) if uses_ha else "",
             tuple(
                 node.name
-                for node in facts.responding_nodes
-                if self.action is Action.STOP and not checks.can_overrule_shutdown(facts, node.name)
+                for node in cluster.responding_nodes
+                if self.action is Action.STOP and not checks.can_overrule_shutdown(cluster, node.name)
             ),
             # A stop needs no quorum. The task history then shows that the guest has run.
             settled=tuple(
                 guest.vmid
                 for guest in assessment.pending
-                if guest.vmid in recorded and checks.can_start_guests(facts, node=guest.node).met
+                if guest.vmid in recorded and checks.can_start_guests(cluster, node=guest.node).met
             ),
         )
 
-    def _no_plan(self, facts: Cluster, selection: SelectedGuests, assessment: Assessment) -> Refused:
+    def _no_plan(self, cluster: Cluster, selection: SelectedGuests, assessment: Assessment) -> Refused:
         """Return why no guest is changed: a refusal, or that the goal already holds."""
         verb = self.action.verb
-        if finding := next(obstacle_findings(facts, assessment.blocked, self.action), None):
+        if finding := next(obstacle_findings(cluster, assessment.blocked, self.action), None):
             accept = f"; to accept the risk, add {accept_option(finding.code)}"
             return Refused(
                 f"blocked by {finding.code}{accept if finding.acceptable else ''}",
                 hint=next_steps(finding.advice, finding.code),
             )
-        if not facts.guest_inventory.known:
+        if not cluster.guest_inventory.known:
             return Refused("no node returned the guest list", hint=suggest(TaskCall("cluster.status")))
         if assessment.unchanged:
             state = "stopped" if self.action.powers_off else "running"
@@ -182,9 +182,9 @@ class ChangePower(Procedure[Premise]):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         return steps.power_lanes(premise, self.action, self.timeout)
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
-        stalled = provider_checks.outage_impact(facts, {guest.vmid for guest in premise.guests}, self.action)
-        return (*self.notes, *impact_lines(facts, premise, self.action), *stalled)
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
+        stalled = provider_checks.outage_impact(cluster, {guest.vmid for guest in premise.guests}, self.action)
+        return (*self.notes, *impact_lines(cluster, premise, self.action), *stalled)
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         """Name the task that holds a guest's lock file, if a command has timed out waiting for that file."""
@@ -225,46 +225,46 @@ class StartGuests(ChangePower):
     def confirmation(self, premise: Premise | None) -> Confirmation:  # noqa: ARG002
         return Confirmation(self.special_hosts.off_confirmation)
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        yield from ChangePower.findings(self, facts)
-        guests = self.select(facts).guests
-        yield from other_site.start_findings(facts, guests)
-        startable = assess(facts, guests, self.action, self.accepted).pending if self._owed(facts) else ()
-        if vmids := self._owed(facts).intersection(guest.vmid for guest in startable):
-            yield from start_checks.data_findings(facts, vmids)
-            yield from start_checks.blocking_doubt_findings(facts, vmids)
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        yield from ChangePower.findings(self, cluster)
+        guests = self.select(cluster).guests
+        yield from other_site.start_findings(cluster, guests)
+        startable = assess(cluster, guests, self.action, self.accepted).pending if self._owed(cluster) else ()
+        if vmids := self._owed(cluster).intersection(guest.vmid for guest in startable):
+            yield from start_checks.data_findings(cluster, vmids)
+            yield from start_checks.blocking_doubt_findings(cluster, vmids)
 
-    def further_reads(self, facts: Cluster) -> Reads:
-        reads: Reads = start_checks.READS if self._owed(facts) else frozenset()
-        if offline_nodes(facts) and last_seen_on_offline_node(facts, self.select(facts).guests):
+    def further_reads(self, cluster: Cluster) -> Reads:
+        reads: Reads = start_checks.READS if self._owed(cluster) else frozenset()
+        if offline_nodes(cluster) and last_seen_on_offline_node(cluster, self.select(cluster).guests):
             reads |= {BASE, EVIDENCE}
         return reads
 
-    def _owed(self, facts: Cluster) -> frozenset[int]:
+    def _owed(self, cluster: Cluster) -> frozenset[int]:
         """Return the selected guests that are held or owed a start. Their data is compared with their configuration."""
-        vmids = frozenset((*owed.held_guests(facts).or_else(()), *owed.owed_starts(facts).or_else(())))
-        return vmids and vmids.intersection(guest.vmid for guest in self.select(facts).guests)
+        vmids = frozenset((*owed.held_guests(cluster).or_else(()), *owed.owed_starts(cluster).or_else(())))
+        return vmids and vmids.intersection(guest.vmid for guest in self.select(cluster).guests)
 
-    def select(self, facts: Cluster) -> SelectedGuests:
-        selection = ChangePower.select(self, facts) if self.guests else SelectedGuests((), (), ())
+    def select(self, cluster: Cluster) -> SelectedGuests:
+        selection = ChangePower.select(self, cluster) if self.guests else SelectedGuests((), (), ())
         # The guest of a restore test is started only by its VMID.
         terms = self.guests.split(",")
         guests = tuple(guest for guest in selection.guests if not is_test_guest(guest) or str(guest.vmid) in terms)
         return replace(selection, guests=guests)
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         if not self.guests:
             raise NothingToDo("; ".join(("no guest needs to be started again", *self.notes)))
-        premise = ChangePower.premise(self, facts)
-        return replace(premise, may_be_rescue=bool(premise.settled or offline_nodes(facts)))
+        premise = ChangePower.premise(self, cluster)
+        return replace(premise, may_be_rescue=bool(premise.settled or offline_nodes(cluster)))
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         """Continue the rescue that a started guest is part of."""
         yield from ChangePower.advice(self, outcome)
         if outcome.done and outcome.premise.may_be_rescue and outcome.observe:
-            facts, started = outcome.observe(rescue.READS), {guest.vmid for guest in outcome.premise.guests}
-            if any(guest.vmid in started for guest in rescue.moved_guests(facts)):
-                yield from rescue.rescue_advice(facts)
+            cluster, started = outcome.observe(rescue.READS), {guest.vmid for guest in outcome.premise.guests}
+            if any(guest.vmid in started for guest in rescue.moved_guests(cluster)):
+                yield from rescue.rescue_advice(cluster)
 
 
 @dataclass(frozen=True, slots=True)
@@ -288,14 +288,16 @@ class _PowerOff(ChangePower):
             return ChangePower.detailed_summary(self, premise)
         return f"{self.action.verb} {format_vmids(premise.to_hold)} and hold for {self.hold_for}"
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         if not self.hold_for:
-            return ChangePower.premise(self, facts)
-        selection = self.select(facts)
-        assessment = assess(facts, selection.guests, self.action, self.accepted)
-        premise = other_site.with_holds(facts, self._premise_of(facts, assessment), assessment.unchanged, self.hold_for)
+            return ChangePower.premise(self, cluster)
+        selection = self.select(cluster)
+        assessment = assess(cluster, selection.guests, self.action, self.accepted)
+        premise = other_site.with_holds(
+            cluster, self._premise_of(cluster, assessment), assessment.unchanged, self.hold_for
+        )
         if not premise.to_hold:
-            raise self._no_plan(facts, selection, assessment)
+            raise self._no_plan(cluster, selection, assessment)
         return premise
 
     def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
@@ -310,10 +312,10 @@ class _PowerOff(ChangePower):
         for lane in steps.power_lanes(premise, self.action, self.timeout, record_stop=record_stop):
             yield replace(lane, wave=lane.wave + 1)
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         held = f"held until guest.start finds that {self.hold_for} cannot run them: {format_vmids(premise.to_hold)}"
         return (
-            *(ChangePower.impact(self, premise, facts) if premise.guests else ()),
+            *(ChangePower.impact(self, premise, cluster) if premise.guests else ()),
             *([held] if self.hold_for else ()),
         )
 
@@ -362,16 +364,16 @@ class ResumeGuests(ChangePower):
     action: ClassVar[Action] = Action.RESUME
     reads: ClassVar[Reads] = ChangePower.reads | {BLACK_BOX} | hold.READS
 
-    def premise(self, facts: Cluster) -> Premise:
-        premise = ChangePower.premise(self, facts)
+    def premise(self, cluster: Cluster) -> Premise:
+        premise = ChangePower.premise(self, cluster)
         for guest in (guest for guest in premise.guests if guest.hibernated):
-            require_not_held(facts, guest.vmid)
+            require_not_held(cluster, guest.vmid)
         return premise
 
 
-def timeout_findings(facts: Cluster, guests: Sequence[Guest], action: Action) -> Iterator[Finding]:
+def timeout_findings(cluster: Cluster, guests: Sequence[Guest], action: Action) -> Iterator[Finding]:
     """Yield a finding for each node on which a required source timed out. The engine then retries the poll."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         own = [guest for guest in guests if guest.node == node.name]
         sources = _required_sources(node, own, action) if own else ()
         if seen := next((seen for seen in sources if seen and seen.kind is ProblemKind.TIMED_OUT), None):

@@ -18,26 +18,26 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 
 
-def outage_findings(facts: Cluster, vmids: Collection[int], action: Action) -> Iterator[Finding]:
+def outage_findings(cluster: Cluster, vmids: Collection[int], action: Action) -> Iterator[Finding]:
     """Yield the findings about what goes down if *action* is applied to the guests *vmids*."""
-    outage, dependents = _outage(facts, vmids, action)
+    outage, dependents = _outage(cluster, vmids, action)
     yield from planned_storage_findings(outage, dependents)
-    yield from planned_quorum_findings(facts, outage)
+    yield from planned_quorum_findings(cluster, outage)
 
 
-def outage_impact(facts: Cluster, vmids: Collection[int], action: Action) -> tuple[str, ...]:
+def outage_impact(cluster: Cluster, vmids: Collection[int], action: Action) -> tuple[str, ...]:
     """Return the line of the plan that names the guests whose storage goes down."""
-    return planned_storage_impact(_outage(facts, vmids, action)[1])
+    return planned_storage_impact(_outage(cluster, vmids, action)[1])
 
 
-def _outage(facts: Cluster, vmids: Collection[int], action: Action) -> tuple[Outage, list[Guest]]:
+def _outage(cluster: Cluster, vmids: Collection[int], action: Action) -> tuple[Outage, list[Guest]]:
     if not (action.powers_off or action is Action.REBOOT):
         return Outage({}, None), []
-    outage, guests = outage_of(facts, vmids=vmids), facts.guests_by_vmid
+    outage, guests = outage_of(cluster, vmids=vmids), cluster.guests_by_vmid
     if not outage.storages:
         return outage, []
     # Guests are stopped in the reverse of their startup order. A rebooted guest is running again afterwards.
     ranks = {vmid: start_rank(startup_of(guests[vmid].conf).order) for vmid in vmids}
     first_provider = max(ranks[provider.vmid] for provider in outage.storages.values() if provider.vmid in ranks)
     stopped = {vmid for vmid, rank in ranks.items() if action.powers_off and rank > first_provider}
-    return outage, running_dependents(facts, outage, stopped)
+    return outage, running_dependents(cluster, outage, stopped)

@@ -87,16 +87,16 @@ class Choice:
             yield f"not started: {'; '.join(left_out)}"
 
 
-def choose_guests(facts: Cluster, selector: str, on: Sequence[str]) -> Choice:
-    """Return which guests to start. *selector* may be empty. *facts* must hold :data:`SECTIONS`."""
+def choose_guests(cluster: Cluster, selector: str, on: Sequence[str]) -> Choice:
+    """Return which guests to start. *selector* may be empty. The facts must hold :data:`SECTIONS`."""
     choice, is_narrowed = Choice(), bool(selector or on)
-    boots = {node.name: _Boot(facts, node) for node in facts.nodes}
+    boots = {node.name: _Boot(cluster, node) for node in cluster.nodes}
     recent = {name: boot for name, boot in boots.items() if is_narrowed or boot.is_recent}
     # Later rows win, so each guest gets the newest record that lists it.
     rows = sorted((at, vmid, name) for name, boot in recent.items() for vmid, at in boot.seen.items())
     sightings = {vmid: recent[name] for _, vmid, name in rows}
-    now = max((node.machine.value.clock for node in facts.responding_nodes if node.machine.or_none), default=0.0)
-    for guest in select_guests(facts, selector or ALL_GUESTS, on).guests:
+    now = max((node.machine.value.clock for node in cluster.responding_nodes if node.machine.or_none), default=0.0)
+    for guest in select_guests(cluster, selector or ALL_GUESTS, on).guests:
         if guest.state is GuestState.RUNNING:
             continue
         owner = boots.get(guest.node)
@@ -115,12 +115,12 @@ def choose_guests(facts: Cluster, selector: str, on: Sequence[str]) -> Choice:
             choice.ages[witness.name] = max(choice.ages.get(witness.name, 0.0), now - since)
         else:
             _add_once(choice.by_onboot, witness.name)
-        outcome = _outcome(facts, guest, owner, witness)
+        outcome = _outcome(cluster, guest, owner, witness)
         if isinstance(outcome, Skipped):
             choice.skipped.setdefault(outcome, []).append(guest.vmid)
         elif outcome:
             choice.vmids.append(guest.vmid)
-    if not is_narrowed and (deleted := sightings.keys() - {guest.vmid for guest in facts.guests}):
+    if not is_narrowed and (deleted := sightings.keys() - {guest.vmid for guest in cluster.guests}):
         choice.skipped[Skipped.DELETED] = sorted(deleted)
     return choice
 
@@ -138,12 +138,12 @@ def _add_once(names: list[str], name: str) -> None:
         names.append(name)
 
 
-def _outcome(facts: Cluster, guest: Guest, owner: _Boot, witness: _Boot) -> Skipped | bool:
+def _outcome(cluster: Cluster, guest: Guest, owner: _Boot, witness: _Boot) -> Skipped | bool:
     """Return whether to start the guest, or why not although it was running. *witness* has the record to go by."""
     record, seen_at = witness.record, witness.seen.get(guest.vmid)
     # A guest whose configuration is unreadable is passed on, so that the plan reports it.
     expected = seen_at is not None if record else guest.conf is None or guest.conf.get("onboot") == "1"
-    if requested := checks.managed_state(facts, PowerGuest(guest.vmid, guest.type, guest.node)):
+    if requested := checks.managed_state(cluster, PowerGuest(guest.vmid, guest.type, guest.node)):
         return requested == STARTED or (expected and Skipped.STOPPED)
     last_tasks = [(task, boot) for boot in (witness, owner) if (task := boot.last_tasks.get(str(guest.vmid)))]
     if not last_tasks:
@@ -166,15 +166,15 @@ def _outcome(facts: Cluster, guest: Guest, owner: _Boot, witness: _Boot) -> Skip
 class _Boot:
     """A node's current boot, its last record from before it, and its tasks. An unreachable node has only a record."""
 
-    def __init__(self, facts: Cluster, node: ClusterNode) -> None:
+    def __init__(self, cluster: Cluster, node: ClusterNode) -> None:
         machine = node.machine.or_none
-        self._facts, self._node = facts, node
+        self._facts, self._node = cluster, node
         self._history = node[TASK_HISTORY].or_none if node.responded else None
         tasks = self._history.tasks if self._history else ()
         self.name = node.name
         self.booted = machine.clock - machine.uptime if machine else float("inf")
         self.is_recent = machine is None or machine.uptime <= _RECENT_DAYS * 86400
-        self.record = _record_before_boot(facts, node)
+        self.record = _record_before_boot(cluster, node)
         self.seen = dict(self.record.guests if self.record else ())
         self.last_tasks = {task.upid.id: task for task in tasks if _changes_state(task)}
         self._node_shutdowns = tuple(self._find_node_shutdowns(tasks))
@@ -218,13 +218,13 @@ class _Boot:
                 yield task.upid.starttime, min(task.endtime or self.booted, self.booted)
 
 
-def _record_before_boot(facts: Cluster, node: ClusterNode) -> RunningGuests | None:
+def _record_before_boot(cluster: Cluster, node: ClusterNode) -> RunningGuests | None:
     """Return the newest record of *node* from before its current boot, or its last one if it is unreachable."""
     machine = node.machine.or_none
     records: list[RunningGuests | None] = []
-    for holder in facts.responding_nodes:
+    for holder in cluster.responding_nodes:
         for summary in holder[BOOT_RECORDS].or_else(()):
-            is_foreign = is_in_another_cluster(read_fingerprint(summary.fingerprint), facts.fingerprint)
+            is_foreign = is_in_another_cluster(read_fingerprint(summary.fingerprint), cluster.fingerprint)
             if summary.node != node.pve_name or is_foreign:
                 continue
             is_current_boot = machine is not None and (

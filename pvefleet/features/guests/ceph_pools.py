@@ -16,9 +16,9 @@ from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 
 
-def full_pool_findings(facts: Cluster, writes: Iterable[tuple[int, str, Iterable[str]]]) -> Iterator[Finding]:
+def full_pool_findings(cluster: Cluster, writes: Iterable[tuple[int, str, Iterable[str]]]) -> Iterator[Finding]:
     """Yield a finding for each full pool that a plan writes to. *writes* has each guest's VMID, node and storages."""
-    full = full_pools_by_storage(facts)
+    full = full_pools_by_storage(cluster)
     if not full:
         return
     guests: dict[str, list[int]] = {}
@@ -32,13 +32,13 @@ def full_pool_findings(facts: Cluster, writes: Iterable[tuple[int, str, Iterable
 
 
 @cached_per_facts
-def full_pools_by_storage(facts: Cluster) -> Mapping[str, frozenset[str]]:
+def full_pools_by_storage(cluster: Cluster) -> Mapping[str, frozenset[str]]:
     """Return the full pools of each RBD storage that has any. A storage with ``monhost`` may be in another cluster."""
-    answers = (node.get(FULL_CEPH_POOLS) for node in facts.responding_nodes)
+    answers = (node.get(FULL_CEPH_POOLS) for node in cluster.responding_nodes)
     full = frozenset[str]().union(*(seen.value for seen in answers if seen and seen.or_none))
     found = {
         storage.id: full & {storage.get("pool") or "rbd", storage.get("data-pool")}
-        for storage in facts.storages.or_else({}).values()
+        for storage in cluster.storages.or_else({}).values()
         if backend_of(storage) is Backend.RBD and not storage.get("monhost")
     }
     return {storage: pools for storage, pools in found.items() if pools}

@@ -54,18 +54,18 @@ _ADOPT_GUESTS: Fix = (
 )
 
 
-def reading_findings(facts: Cluster, members: Membership) -> Iterator[Finding]:
+def reading_findings(cluster: Cluster, members: Membership) -> Iterator[Finding]:
     """Yield findings for what could not be read: nodes, pmxcfs, and the sources of guest data."""
-    yield from unreachable_node_findings(facts, members)
-    yield from (finding for finding in node_findings(facts) if finding.code.startswith("PMX"))
-    for node in facts.responding_nodes:
+    yield from unreachable_node_findings(cluster, members)
+    yield from (finding for finding in node_findings(cluster) if finding.code.startswith("PMX"))
+    for node in cluster.responding_nodes:
         yield from unread_source_findings(node, _observations(node))
 
 
-def has_unparsable_output(facts: Cluster) -> bool:
+def has_unparsable_output(cluster: Cluster) -> bool:
     """Return whether the output of any source of guest data could not be parsed."""
     return any(
-        seen.kind is ProblemKind.NOT_UNDERSTOOD for node in facts.responding_nodes for seen in _observations(node)
+        seen.kind is ProblemKind.NOT_UNDERSTOOD for node in cluster.responding_nodes for seen in _observations(node)
     )
 
 
@@ -110,12 +110,12 @@ def guest_findings(
 
 
 def running_twice_finding(
-    facts: Cluster, vmid: int, names: Sequence[str], owner: str, evidence: Sequence[str] = ()
+    cluster: Cluster, vmid: int, names: Sequence[str], owner: str, evidence: Sequence[str] = ()
 ) -> Finding:
     """Return the finding for a guest that runs on the nodes *names*. The instance on its *owner* is the one to keep."""
     message = f"guest {vmid} is running on {' and '.join(names)} at the same time"
     kept, other = sorted(names, key=lambda name: name != owner)[:2]
-    stop = _stop_command(facts, vmid, other)
+    stop = _stop_command(cluster, vmid, other)
     return RUNS_ON_SEVERAL_NODES.finding(str(vmid), message, evidence, owner=kept, node=other, stop=stop)
 
 
@@ -129,9 +129,9 @@ def _keep_only_instance(stop: Sequence[str]) -> Fix:
     )
 
 
-def _stop_command(facts: Cluster, vmid: int, name: str) -> tuple[str, ...]:
+def _stop_command(cluster: Cluster, vmid: int, name: str) -> tuple[str, ...]:
     """Return a command that stops a guest even if the node lacks its configuration, unlike ``qm`` and ``pct``."""
-    processes = next((node.guest_processes for node in facts.responding_nodes if node.name == name), None)
+    processes = next((node.guest_processes for node in cluster.responding_nodes if node.name == name), None)
     if processes and processes.or_none and vmid in processes.value.containers:
         return "lxc-stop", "-n", str(vmid)
     return "systemctl", "stop", f"{vmid}.scope"
@@ -165,7 +165,7 @@ def outside_owner_findings(chosen: Sequence[Guest]) -> Iterator[Finding]:
         yield GUESTS_SKIPPED_OUTSIDE_CLUSTER.finding(name, f"guests skipped because {name} {how}: {_numbers(vmids)}")
 
 
-def uncertain_match_findings(facts: Cluster, selection: Selection) -> Iterator[Finding]:
+def uncertain_match_findings(cluster: Cluster, selection: Selection) -> Iterator[Finding]:
     """Yield a finding for the guests that were skipped because it is unknown whether the selector matches them."""
     by_term: dict[str, list[int]] = defaultdict(list)
     for vmid, term in selection.uncertain:
@@ -173,7 +173,7 @@ def uncertain_match_findings(facts: Cluster, selection: Selection) -> Iterator[F
     if by_term:
         guests = count(len({vmid for vmid, _ in selection.uncertain}), "guest")
         yield GUESTS_SKIPPED_BY_UNKNOWN_TERM.finding(
-            facts.cluster or "cluster",
+            cluster.name or "cluster",
             f"{guests} skipped because the properties that the selector uses could not be read",
             [f"{term}: unknown for {_numbers(sorted(vmids))}" for term, vmids in by_term.items()],
         )
@@ -210,9 +210,9 @@ def _unread(chosen: Sequence[Guest]) -> Iterator[Finding]:
         yield GUEST_CONFS_UNREAD.finding(node, message, [_numbers(vmids)])
 
 
-def _former_node_findings(facts: Cluster, members: Membership, chosen: Sequence[Guest]) -> Iterator[Finding]:
+def _former_node_findings(cluster: Cluster, members: Membership, chosen: Sequence[Guest]) -> Iterator[Finding]:
     if not members.peers:
-        yield from _former_hostname_findings(facts, chosen)
+        yield from _former_hostname_findings(cluster, chosen)
         return
     known = {peer.name for peer in members.peers}
     by_node: dict[tuple[str, str], list[int]] = defaultdict(list)
@@ -224,17 +224,17 @@ def _former_node_findings(facts: Cluster, members: Membership, chosen: Sequence[
         message = f"{node} {how}, but still owns {count(len(vmids), 'guest')}"
         # A reinstalled node gets its guests back when it joins again.
         fix = NODE_REINSTALLED.fix if how == STANDING_DESCRIPTIONS[Standing.HALF_JOINED] else ()
-        if node in separated_nodes(facts):
+        if node in separated_nodes(cluster):
             fix = NODE_SEPARATED.fix
         guests = selector_for(vmids)
         yield GUESTS_OF_FORMER_NODE.finding(node, message, [_numbers(vmids)], fix=fix, guests=guests)
 
 
-def _former_hostname_findings(facts: Cluster, chosen: Sequence[Guest]) -> Iterator[Finding]:
+def _former_hostname_findings(cluster: Cluster, chosen: Sequence[Guest]) -> Iterator[Finding]:
     """Yield a finding for each directory with guests that a standalone host keeps from a rename or a cluster."""
-    if not facts.is_standalone:
+    if not cluster.is_standalone:
         return
-    host = facts.nodes[0]
+    host = cluster.nodes[0]
     own = host.members.value.nodename if host.members.or_none else host.pve_name
     by_directory: dict[str, list[int]] = defaultdict(list)
     for guest in chosen:

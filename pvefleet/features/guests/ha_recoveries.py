@@ -18,12 +18,12 @@ from pvefleet.model.replicas.volumes import local_disks
 READS = frozenset({HA_RECOVERIES})
 
 
-def recovered_guests(facts: Cluster) -> Iterator[tuple[int, str]]:
+def recovered_guests(cluster: Cluster) -> Iterator[tuple[int, str]]:
     """Yield each guest that is still where a recovery has put it, with its former node, unless HA decides its place."""
-    if not (recoveries := _last_recoveries(facts)):
+    if not (recoveries := _last_recoveries(cluster)):
         return
-    ha, view = facts.ha, facts.replication
-    names = facts.names.inventory_names
+    ha, view = cluster.ha, cluster.replication
+    names = cluster.names.inventory_names
     moving = {move.vmid for move in moves_when_armed(ha)}
     for sid, recovery in recoveries.items():
         resource, home, owner = (
@@ -43,13 +43,13 @@ def recovered_guests(facts: Cluster) -> Iterator[tuple[int, str]]:
         ):
             continue
         is_free = vmid not in moving and _rules_prefer(ha, sid, home)
-        if is_free and not owed.may_have_migrated(facts, vmid, owner, since=recovery.at):
+        if is_free and not owed.may_have_migrated(cluster, vmid, owner, since=recovery.at):
             yield vmid, home
 
 
-def _last_recoveries(facts: Cluster) -> Mapping[str, HaFailover]:
+def _last_recoveries(cluster: Cluster) -> Mapping[str, HaFailover]:
     """Return the newest recovery of each resource. Any node may have been the master."""
-    journals = (node[HA_RECOVERIES].or_else(()) for node in facts.responding_nodes)
+    journals = (node[HA_RECOVERIES].or_else(()) for node in cluster.responding_nodes)
     recoveries = sorted((recovery for journal in journals for recovery in journal), key=lambda recovery: recovery.at)
     return {recovery.sid: recovery for recovery in recoveries}
 

@@ -18,8 +18,8 @@ from pvefleet.model.cluster import Cluster
 def list_guests(fleet: Fleet, text: str) -> GuestListReport:
     """Return the guests that the selector *text* selects. ``-H`` limits them to the named nodes."""
     selector = parse(text)
-    facts = fleet.facts(GUESTS, GUEST_CONFIGS, MACHINE_STATES, BLACK_BOX, ISOLATION)
-    return guest_list(facts, selector, fleet.selected_node_names)
+    cluster = fleet.facts(GUESTS, GUEST_CONFIGS, MACHINE_STATES, BLACK_BOX, ISOLATION)
+    return guest_list(cluster, selector, fleet.selected_node_names)
 
 
 def read_for_selector(fleet: Fleet, selector: Selector, *sections: Section) -> Cluster:

@@ -65,32 +65,32 @@ class MatchedGuests:
 
 
 def match_guests(
-    facts: Cluster, selector: Selector, on: Sequence[str] = (), *, for_listing: bool = False
+    cluster: Cluster, selector: Selector, on: Sequence[str] = (), *, for_listing: bool = False
 ) -> MatchedGuests:
     """Return the matching guests of the cluster, or of a node outside the cluster if *on* names only that node.
 
     Args:
-        facts: must hold GUEST_CONFIGS, and also GUESTS if the selector or the report uses the run state.
+        cluster: must hold GUEST_CONFIGS, and also GUESTS if the selector or the report uses the run state.
         on: the nodes that the selection is limited to; empty for the whole cluster.
         for_listing: the result is for a listing that also shows guests outside the cluster, so it is no error if only
             such guests match.
     """
-    members = facts.membership
-    inventory = facts.guest_inventory
+    members = cluster.membership
+    inventory = cluster.guest_inventory
     outside_node = next((candidate for candidate in inventory.outside_hosts if tuple(on) == (candidate.name,)), None)
     inventory = outside_node.inventory if outside_node else inventory
     owners = Membership((), ()) if outside_node else members
-    outside_guests = matching_outside_guests(facts, selector, inventory, on)
+    outside_guests = matching_outside_guests(cluster, selector, inventory, on)
     guests: tuple[Guest, ...] = ()
     selection = Selection((), ())
     # If no node returned a guest list, the selector is not at fault. The findings explain the empty result.
     if inventory.known or inventory.guests:
         try:
-            selection = select(selector, selector_scope(facts, inventory))
+            selection = select(selector, selector_scope(cluster, inventory))
         except SelectorError as error:
             if not outside_guests:
                 if not (inventory.known or outside_node):
-                    raise unread_guest_list(facts) from None
+                    raise unread_guest_list(cluster) from None
                 raise
             if not for_listing:
                 raise _only_outside(error, outside_guests[0]) from None
@@ -101,27 +101,27 @@ def match_guests(
             raise UsageError(f"none of the guests selected by {selector.text!r} is on {', '.join(on)}")
         guests = here
     findings = (
-        *reading_findings(facts, members),
-        *guest_findings(facts, owners, inventory, guests),
-        *uncertain_match_findings(facts, selection),
+        *reading_findings(cluster, members),
+        *guest_findings(cluster, owners, inventory, guests),
+        *uncertain_match_findings(cluster, selection),
         *outside_guest_findings(outside_guests, for_listing=for_listing),
     )
-    unclear = has_unparsable_output(facts) or any(guest.problem for guest in guests)
+    unclear = has_unparsable_output(cluster) or any(guest.problem for guest in guests)
     return MatchedGuests(inventory, guests, outside_guests, findings, unclear)
 
 
-def unread_guest_list(facts: Cluster, error: type[Refused] = Refused) -> Refused:
+def unread_guest_list(cluster: Cluster, error: type[Refused] = Refused) -> Refused:
     """Return the *error* for a selector that matches nothing because no node has returned the list of guests."""
     sources = (
         (node, seen)
-        for node in facts.responding_nodes
+        for node in cluster.responding_nodes
         for seen in (node.has(GUEST_CONFIGS) and node[GUEST_CONFIGS].files, node.known_guests)
     )
     causes = (
         f"{seen.source} on {node.name}: {seen.problem.message}" for node, seen in sources if seen and seen.problem
     )
     message = f"the guest list could not be read: {next(causes, 'no cluster member has returned it')}"
-    if facts.is_config_only:
+    if cluster.is_config_only:
         return error(message, hint="the guests are in /etc/pve/nodes; copy /etc/pve with cp -r")
     return error(message, hint=pvefleet_step("find the cause", TaskCall("cluster.status")))
 
@@ -133,7 +133,7 @@ def _only_outside(error: SelectorError, guest: Guest) -> SelectorError:
 
 
 def matching_outside_guests(
-    facts: Cluster, selector: Selector, inventory: GuestInventory, on: Sequence[str]
+    cluster: Cluster, selector: Selector, inventory: GuestInventory, on: Sequence[str]
 ) -> tuple[Guest, ...]:
     """Return the matching guests of nodes outside the cluster, grouped by node."""
     found: list[Guest] = []
@@ -141,38 +141,38 @@ def matching_outside_guests(
         if machine.own_guests and (not on or machine.name in on):
             own = replace(machine.inventory, guests=machine.own_guests)
             try:
-                fits = frozenset(select(selector, selector_scope(facts, own)).vmids)
+                fits = frozenset(select(selector, selector_scope(cluster, own)).vmids)
             except SelectorError:
                 continue
             found += [guest for guest in machine.own_guests if guest.vmid in fits]
     return tuple(found)
 
 
-def selector_scope(facts: Cluster, inventory: GuestInventory) -> SelectorScope:
+def selector_scope(cluster: Cluster, inventory: GuestInventory) -> SelectorScope:
     """Return what a selector can refer to: the guests, and all node and pool names."""
-    nodes = [(node.pve_name, node.name) for node in facts.nodes]
-    nodes += [(peer.name, peer.name) for peer in facts.membership.peers]
+    nodes = [(node.pve_name, node.name) for node in cluster.nodes]
+    nodes += [(peer.name, peer.name) for peer in cluster.membership.peers]
     nodes += [(guest.node, guest.node) for guest in inventory.guests]
-    nodes += [(node.name, node.name) for node in facts.nodes]
+    nodes += [(node.name, node.name) for node in cluster.nodes]
     return SelectorScope(tuple(map(_candidate, inventory.guests)), nodes, inventory.pools)
 
 
-def guest_list(facts: Cluster, selector: Selector, on: Sequence[str] = ()) -> GuestListReport:
+def guest_list(cluster: Cluster, selector: Selector, on: Sequence[str] = ()) -> GuestListReport:
     """Return the report of ``guest.list``. Arguments and errors are as for :func:`match_guests`."""
-    chosen = match_guests(facts, selector, on, for_listing=True)
+    chosen = match_guests(cluster, selector, on, for_listing=True)
     listed = {(guest.node, guest.vmid) for guest in (*chosen.guests, *chosen.outside)}
     unread = (
         finding
-        for node in facts.responding_nodes
+        for node in cluster.responding_nodes
         for finding in unread_source_findings(node, observations_in(node.get(MACHINE_STATES)))
     )
-    findings = (*chosen.findings, *real_state_findings(facts, only=listed), *unread, *last_seen_findings(facts))
+    findings = (*chosen.findings, *real_state_findings(cluster, only=listed), *unread, *last_seen_findings(cluster))
     return GuestListReport(
-        **common_fields(facts, dict.fromkeys(findings), unparsable=chosen.unparsable),
+        **common_fields(cluster, dict.fromkeys(findings), unparsable=chosen.unparsable),
         selector=selector.text,
         guests_total=len(chosen.inventory.guests),
-        guests=tuple(_row(facts, guest) for guest in chosen.guests),
-        outside=tuple(_row(facts, guest) for guest in chosen.outside),
+        guests=tuple(_row(cluster, guest) for guest in chosen.guests),
+        outside=tuple(_row(cluster, guest) for guest in chosen.outside),
     )
 
 
@@ -193,9 +193,9 @@ def _candidate(guest: Guest) -> Candidate:
     )
 
 
-def _row(facts: Cluster, guest: Guest) -> ListedGuest:
+def _row(cluster: Cluster, guest: Guest) -> ListedGuest:
     conf = guest.conf
-    state, detail = displayed_state(facts, guest.node, guest.vmid, guest.state)
+    state, detail = displayed_state(cluster, guest.node, guest.vmid, guest.state)
     return ListedGuest(
         vmid=guest.vmid,
         type=guest.type,

@@ -81,17 +81,17 @@ def volume_name(volume: str) -> str:
     return base_name(volume.partition(":")[2])
 
 
-def old_volumes(facts: Cluster, vmid: int, node: str) -> OldVolumes:
+def old_volumes(cluster: Cluster, vmid: int, node: str) -> OldVolumes:
     """Return what the restored guest has left on *node*. That is nothing for any other guest or node."""
-    if not (recorded := owed.left_volumes(facts, vmid, node)):
+    if not (recorded := owed.left_volumes(cluster, vmid, node)):
         return OldVolumes(vmid, node)
-    facts = with_advice_facts(facts)
-    view = facts.replication
+    cluster = with_advice_facts(cluster)
+    view = cluster.replication
     if not view.storages.is_read:
         return OldVolumes(vmid, node, unknown=recorded)
     to_salvage, kept, unknown = list[str](), list[str](), list[str]()
     for volume, storage in _candidates(view, vmid, node, recorded):
-        exists = _exists(facts, node, volume, storage)
+        exists = _exists(cluster, node, volume, storage)
         if exists is None:
             unknown.append(volume)
         elif exists:
@@ -119,11 +119,11 @@ def _candidates(
             yield volume, storage
 
 
-def _exists(facts: Cluster, node: str, volume: str, storage: Storage) -> bool | None:
+def _exists(cluster: Cluster, node: str, volume: str, storage: Storage) -> bool | None:
     """Return None if that is unknown. A dataset is looked up in the listing that the salvage of replicas uses."""
     if not is_local_zfs(storage):
-        return has_volume(facts, node, volume)
-    pool, dataset = pool_of(facts, node), dataset_of(volume, {storage.id: storage})
+        return has_volume(cluster, node, volume)
+    pool, dataset = pool_of(cluster, node), dataset_of(volume, {storage.id: storage})
     return None if pool is None or pool.unavailable((dataset,)) else dataset in pool.datasets
 
 

@@ -40,9 +40,9 @@ _MIGRATION_TASKS = ("qmigrate", "vzmigrate")
 _T = TypeVar("_T")
 
 
-def owed_guests(facts: Cluster) -> Seen[Mapping[int, HeldGuest | OwedStart]]:
+def owed_guests(cluster: Cluster) -> Seen[Mapping[int, HeldGuest | OwedStart]]:
     """Return what each guest is owed. A held guest's start waits for the release."""
-    starts, holds = owed_starts(facts), held_guests(facts)
+    starts, holds = owed_starts(cluster), held_guests(cluster)
     owed: Mapping[int, HeldGuest | OwedStart] | None = None
     if starts.is_read and holds.is_read:
         owed = {**starts.value, **holds.value}
@@ -50,34 +50,34 @@ def owed_guests(facts: Cluster) -> Seen[Mapping[int, HeldGuest | OwedStart]]:
 
 
 @cached_per_facts
-def held_guests(facts: Cluster) -> Seen[Mapping[int, HeldGuest]]:
+def held_guests(cluster: Cluster) -> Seen[Mapping[int, HeldGuest]]:
     """Return the held guests by VMID."""
-    recorded = _record(facts, HELD_GUESTS)
+    recorded = _record(cluster, HELD_GUESTS)
     if not recorded.or_none:
         return recorded
-    ended = ended_holds(facts)
+    ended = ended_holds(cluster)
     return recorded.with_value({vmid: hold for vmid, hold in recorded.value.items() if vmid not in ended})
 
 
 @cached_per_facts
-def ended_holds(facts: Cluster) -> Mapping[int, HeldGuest]:
+def ended_holds(cluster: Cluster) -> Mapping[int, HeldGuest]:
     """Return the recorded holds whose guest is gone. The guest of an unfinished restore is still expected."""
-    holds = _record(facts, HELD_GUESTS).or_else({})
-    return {vmid: hold for vmid, hold in holds.items() if hold.by != REPLACING_HOLDER and _is_gone(facts, hold)}
+    holds = _record(cluster, HELD_GUESTS).or_else({})
+    return {vmid: hold for vmid, hold in holds.items() if hold.by != REPLACING_HOLDER and _is_gone(cluster, hold)}
 
 
-def recorded_starts(facts: Cluster) -> Seen[Mapping[int, OwedStart]]:
+def recorded_starts(cluster: Cluster) -> Seen[Mapping[int, OwedStart]]:
     """Return the record of starts, including the starts that are no longer owed."""
-    record = _record(facts, OWED_STARTS)
+    record = _record(cluster, OWED_STARTS)
     if not record.is_read:
         return record
     return record.with_value({vmid: start for vmid, start in record.value.items() if start.is_start})
 
 
 @cached_per_facts
-def owed_starts(facts: Cluster) -> Seen[Mapping[int, OwedStart]]:
+def owed_starts(cluster: Cluster) -> Seen[Mapping[int, OwedStart]]:
     """Return the guests that should be running and are not known to have run since."""
-    recorded = recorded_starts(facts)
+    recorded = recorded_starts(cluster)
     if not recorded.or_none:
         return recorded
     return recorded.with_value(
@@ -85,67 +85,70 @@ def owed_starts(facts: Cluster) -> Seen[Mapping[int, OwedStart]]:
             vmid: start
             for vmid, start in recorded.value.items()
             if not (
-                _is_gone(facts, start) or _has_run(facts, start) or _stays_off(facts, start) or _is_past(facts, start)
+                _is_gone(cluster, start)
+                or _has_run(cluster, start)
+                or _stays_off(cluster, start)
+                or _is_past(cluster, start)
             )
         }
     )
 
 
 @cached_per_facts
-def owed_failbacks(facts: Cluster) -> Mapping[int, str]:
+def owed_failbacks(cluster: Cluster) -> Mapping[int, str]:
     """Return the former node of each guest that a failover or a restore has moved. A migration ends the failback."""
-    moved = [entry for entry in _record(facts, OWED_STARTS).or_else({}).values() if entry.home != entry.target]
+    moved = [entry for entry in _record(cluster, OWED_STARTS).or_else({}).values() if entry.home != entry.target]
     if not moved:
         return {}
-    names = facts.names.inventory_names
-    guests, migrated = with_advice_facts(facts).guests_by_vmid, _last_migrations(facts)
+    names = cluster.names.inventory_names
+    guests, migrated = with_advice_facts(cluster).guests_by_vmid, _last_migrations(cluster)
     found = {}
     for entry in moved:
         is_on_target = entry.vmid in guests and guests[entry.vmid].node == names.get(entry.target)
         has_migrated = migrated.get(str(entry.vmid), 0) > entry.since
-        if entry.home in names and is_on_target and not (has_migrated or _is_gone(facts, entry)):
+        if entry.home in names and is_on_target and not (has_migrated or _is_gone(cluster, entry)):
             found[entry.vmid] = names[entry.home]
     return found
 
 
-def was_restored_from(facts: Cluster, vmid: int, node: str) -> bool:
+def was_restored_from(cluster: Cluster, vmid: int, node: str) -> bool:
     """Check that the guest was restored elsewhere while its *node* was down, even if it has migrated since."""
-    entry = _record(facts, OWED_STARTS).or_else({}).get(vmid)
+    entry = _record(cluster, OWED_STARTS).or_else({}).get(vmid)
     if entry is None or not entry.is_restored:
         return False
-    is_home = any((other.name, other.pve_name) == (node, entry.home) for other in facts.nodes)
-    return is_home and not _is_gone(facts, entry)
+    is_home = any((other.name, other.pve_name) == (node, entry.home) for other in cluster.nodes)
+    return is_home and not _is_gone(cluster, entry)
 
 
-def left_volumes(facts: Cluster, vmid: int, node: str) -> tuple[str, ...]:
+def left_volumes(cluster: Cluster, vmid: int, node: str) -> tuple[str, ...]:
     """Return the IDs of the local volumes that such a guest had on *node*."""
-    return _record(facts, OWED_STARTS).value[vmid].volumes if was_restored_from(facts, vmid, node) else ()
+    return _record(cluster, OWED_STARTS).value[vmid].volumes if was_restored_from(cluster, vmid, node) else ()
 
 
-def may_have_migrated(facts: Cluster, vmid: int, node: str, *, since: float) -> bool:
+def may_have_migrated(cluster: Cluster, vmid: int, node: str, *, since: float) -> bool:
     """Check that the guest has migrated after *since*, or that the task history of its *node* cannot rule that out."""
-    is_known = any(name == node and history.complete_since <= since for name, _, history in _task_histories(facts))
-    return not is_known or _last_migrations(facts).get(str(vmid), 0) > since
+    is_known = any(name == node and history.complete_since <= since for name, _, history in _task_histories(cluster))
+    return not is_known or _last_migrations(cluster).get(str(vmid), 0) > since
 
 
 @cached_per_facts
-def _last_migrations(facts: Cluster) -> Mapping[str, int]:
-    tasks = (task for _, _, history in _task_histories(facts) for task in history.tasks)
+def _last_migrations(cluster: Cluster) -> Mapping[str, int]:
+    tasks = (task for _, _, history in _task_histories(cluster) for task in history.tasks)
     migrations = (task.upid for task in tasks if task.succeeded and task.upid.type in _MIGRATION_TASKS)
     return {upid.id: upid.starttime for upid in sorted(migrations, key=lambda upid: upid.starttime)}
 
 
-def may_have_run(facts: Cluster, start: OwedStart) -> bool:
+def may_have_run(cluster: Cluster, start: OwedStart) -> bool:
     """Return whether the task history of the guest's node is unread, or too short to show that the start was met."""
-    guest = with_advice_facts(facts).guests_by_vmid.get(start.vmid)
-    histories = (history for node, _, history in _task_histories(facts) if guest and node == guest.node)
+    guest = with_advice_facts(cluster).guests_by_vmid.get(start.vmid)
+    histories = (history for node, _, history in _task_histories(cluster) if guest and node == guest.node)
     return not any(history.complete_since <= start.since for history in histories)
 
 
-def stopped_after_start(facts: Cluster, since: Mapping[str, float]) -> frozenset[int]:
+def stopped_after_start(cluster: Cluster, since: Mapping[str, float]) -> frozenset[int]:
     """Return the guests that were started and stopped again in their node's current boot, after its *since*."""
     stopped: set[str] = set()
-    for node, machine, history in _task_histories(facts):
+    for node, machine, history in _task_histories(cluster):
         started: set[str] = set()
         # A task that seems to start in the future is from before a power cut that has reset the clock.
         first, last = max(since.get(node, 0), machine.clock - machine.uptime), machine.clock
@@ -159,52 +162,52 @@ def stopped_after_start(facts: Cluster, since: Mapping[str, float]) -> frozenset
     return frozenset(int(vmid) for vmid in stopped if vmid.isdecimal())
 
 
-def _record(facts: Cluster, section: ParsedSection[Seen[_T]]) -> Seen[_T]:
+def _record(cluster: Cluster, section: ParsedSection[Seen[_T]]) -> Seen[_T]:
     """Return a record in /etc/pve. Without quorum, any member's copy is used."""
     # A host that is not a member yet has an empty record of its own.
-    members = [node for node in facts.responding_nodes if node.conf_cluster_file.or_none]
-    copies = [node[section] for node in facts.quorate_nodes or members or facts.responding_nodes]
+    members = [node for node in cluster.responding_nodes if node.conf_cluster_file.or_none]
+    copies = [node[section] for node in cluster.quorate_nodes or members or cluster.responding_nodes]
     unread: Seen[_T] = copies[0] if copies else Seen.derived("/etc/pve", None)
     return next((copy for copy in copies if copy.is_read), unread)
 
 
-def _is_gone(facts: Cluster, record: HeldGuest | OwedStart) -> bool:
+def _is_gone(cluster: Cluster, record: HeldGuest | OwedStart) -> bool:
     """Return whether the guest is known to be destroyed, even if another guest has its VMID now."""
-    facts = with_advice_facts(facts)
-    guest = facts.guests_by_vmid.get(record.vmid)
+    cluster = with_advice_facts(cluster)
+    guest = cluster.guests_by_vmid.get(record.vmid)
     if guest is None:
-        return facts.guest_inventory.known
+        return cluster.guest_inventory.known
     return guest.conf is not None and is_another_guest(record.identity, identity_of(guest.type, guest.conf))
 
 
-def _stays_off(facts: Cluster, start: OwedStart) -> bool:
+def _stays_off(cluster: Cluster, start: OwedStart) -> bool:
     """Return whether a guest that had no configuration has one now, which does not ask for a start."""
-    guest = with_advice_facts(facts).guests_by_vmid.get(start.vmid) if start.event == WITHOUT_CONFIG else None
+    guest = with_advice_facts(cluster).guests_by_vmid.get(start.vmid) if start.event == WITHOUT_CONFIG else None
     return guest is not None and guest.conf is not None and (guest.conf.get("onboot") != "1" or guest.is_template)
 
 
-def _is_past(facts: Cluster, start: OwedStart) -> bool:
+def _is_past(cluster: Cluster, start: OwedStart) -> bool:
     """Return whether a failover's guest has moved on, and the task history no longer reaches back to the failover.
 
     A failover records the start before it makes it. Only a failback removes that record, and a migration does not.
     """
-    guest = with_advice_facts(facts).guests_by_vmid.get(start.vmid) if start.by == "guest.failover" else None
-    if guest is None or any(node.name == guest.node and node.pve_name == start.target for node in facts.nodes):
+    guest = with_advice_facts(cluster).guests_by_vmid.get(start.vmid) if start.by == "guest.failover" else None
+    if guest is None or any(node.name == guest.node and node.pve_name == start.target for node in cluster.nodes):
         return False
-    return any(history.complete_since > start.since for _, _, history in _task_histories(facts))
+    return any(history.complete_since > start.since for _, _, history in _task_histories(cluster))
 
 
-def _has_run(facts: Cluster, start: OwedStart) -> bool:
-    guest = with_advice_facts(facts).guests_by_vmid.get(start.vmid)
+def _has_run(cluster: Cluster, start: OwedStart) -> bool:
+    guest = with_advice_facts(cluster).guests_by_vmid.get(start.vmid)
     is_running = guest is not None and guest.state is GuestState.RUNNING
-    return is_running or _last_known_runs(facts).get(str(start.vmid), 0) >= start.since
+    return is_running or _last_known_runs(cluster).get(str(start.vmid), 0) >= start.since
 
 
 @cached_per_facts
-def _last_known_runs(facts: Cluster) -> Mapping[str, int]:
+def _last_known_runs(cluster: Cluster) -> Mapping[str, int]:
     """Return when each guest was last started or stopped. A stop before the boot may be part of a node's shutdown."""
     times: dict[str, int] = {}
-    for _, machine, history in _task_histories(facts):
+    for _, machine, history in _task_histories(cluster):
         for task in history.tasks:
             is_stop = task.upid.type in _STOP_TASKS and task.upid.starttime > machine.clock - machine.uptime
             if task.succeeded and (is_stop or task.upid.type in _START_TASKS):
@@ -212,9 +215,9 @@ def _last_known_runs(facts: Cluster) -> Mapping[str, int]:
     return times
 
 
-def _task_histories(facts: Cluster) -> Iterator[tuple[str, Machine, TaskHistory]]:
+def _task_histories(cluster: Cluster) -> Iterator[tuple[str, Machine, TaskHistory]]:
     """Yield the name, the clock and the tasks of each node for which they were read."""
-    for node in with_advice_facts(facts).responding_nodes:
+    for node in with_advice_facts(cluster).responding_nodes:
         machine, seen = node.machine.or_none, node.get(TASK_HISTORY)
         if machine and seen and seen.or_none:
             yield node.name, machine, seen.value

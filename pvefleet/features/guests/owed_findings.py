@@ -24,34 +24,34 @@ _NODE_UNREACHABLE = (
 )
 
 
-def owed_guest_findings(facts: Cluster) -> Iterator[Finding]:
+def owed_guest_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield one finding for the owed starts of each node, and the findings about holds.
 
     A hold may wait for a decision, so the starts that can be made at once come before it.
     """
-    starts = list(_start_findings(facts))
-    yield from (finding for finding in starts if facts.responding_node(finding.subject))
-    yield from held_guest_findings(facts)
-    yield from (finding for finding in starts if not facts.responding_node(finding.subject))
+    starts = list(_start_findings(cluster))
+    yield from (finding for finding in starts if cluster.responding_node(finding.subject))
+    yield from held_guest_findings(cluster)
+    yield from (finding for finding in starts if not cluster.responding_node(finding.subject))
 
 
-def _start_findings(facts: Cluster) -> Iterator[Finding]:
-    starts = [start for start in owed.owed_guests(facts).or_else({}).values() if isinstance(start, OwedStart)]
+def _start_findings(cluster: Cluster) -> Iterator[Finding]:
+    starts = [start for start in owed.owed_guests(cluster).or_else({}).values() if isinstance(start, OwedStart)]
     # After another shutdown, cluster.start also starts these guests.
-    if not starts or any(pending_start_findings(facts)):
+    if not starts or any(pending_start_findings(cluster)):
         return
-    guests, by_node = facts.guests_by_vmid, dict[str, list[OwedStart]]()
+    guests, by_node = cluster.guests_by_vmid, dict[str, list[OwedStart]]()
     for start in sorted(starts, key=lambda start: start.vmid):
         if start.vmid in guests:
             by_node.setdefault(guests[start.vmid].node, []).append(start)
     for node, own in by_node.items():
-        yield _start_finding(facts, node, own)
+        yield _start_finding(cluster, node, own)
 
 
-def _start_finding(facts: Cluster, node: str, starts: list[OwedStart]) -> Finding:
-    vmids, is_reachable = [start.vmid for start in starts], facts.responding_node(node) is not None
+def _start_finding(cluster: Cluster, node: str, starts: list[OwedStart]) -> Finding:
+    vmids, is_reachable = [start.vmid for start in starts], cluster.responding_node(node) is not None
     evidence = list(dict.fromkeys(f"left out by {start.by}: {start.reason}" for start in starts))
-    if is_reachable and (unsure := [start.vmid for start in starts if owed.may_have_run(facts, start)]):
+    if is_reachable and (unsure := [start.vmid for start in starts if owed.may_have_run(cluster, start)]):
         evidence.append(f"the task history of {node} does not show whether {format_vmids(unsure)} ran in the meantime")
     return START_OWED.finding(
         node,

@@ -100,16 +100,16 @@ def _step(
     )
 
 
-def _are_recorded(facts: Cluster, *, node: str, vmids: Sequence[int], event: str) -> Verdict:
-    starts = facts.node(node)[OWED_STARTS].or_none
+def _are_recorded(cluster: Cluster, *, node: str, vmids: Sequence[int], event: str) -> Verdict:
+    starts = cluster.node(node)[OWED_STARTS].or_none
     if starts is None:
         return _UNREAD
     pending = [vmid for vmid in vmids if vmid not in starts or starts[vmid].event != event]
     return unmet(f"no start is recorded for {format_vmids(pending)}") if pending else MET
 
 
-def _is_restore_recorded(facts: Cluster, *, node: str, vmid: int, home: str, event: str) -> Verdict:
-    starts = facts.node(node)[OWED_STARTS].or_none
+def _is_restore_recorded(cluster: Cluster, *, node: str, vmid: int, home: str, event: str) -> Verdict:
+    starts = cluster.node(node)[OWED_STARTS].or_none
     if starts is None:
         return _UNREAD
     entry = starts.get(vmid)
@@ -117,8 +117,8 @@ def _is_restore_recorded(facts: Cluster, *, node: str, vmid: int, home: str, eve
     return MET if is_recorded else unmet(f"the former node of guest {vmid} is not recorded")
 
 
-def _are_forgotten(facts: Cluster, *, node: str, vmids: Sequence[int], with_failback: bool = False) -> Verdict:
-    starts = facts.node(node)[OWED_STARTS].or_none
+def _are_forgotten(cluster: Cluster, *, node: str, vmids: Sequence[int], with_failback: bool = False) -> Verdict:
+    starts = cluster.node(node)[OWED_STARTS].or_none
     if starts is None:
         return _UNREAD
     pending = [vmid for vmid in vmids if vmid in starts and (with_failback or starts[vmid].is_start)]

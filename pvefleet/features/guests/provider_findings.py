@@ -24,9 +24,9 @@ _MOVE_QNETD = (
 )
 
 
-def running_dependents(facts: Cluster, outage: Outage, stopped: Collection[int] = ()) -> list[Guest]:
+def running_dependents(cluster: Cluster, outage: Outage, stopped: Collection[int] = ()) -> list[Guest]:
     """Return the running guests that have a disk on a storage of *outage*, except the guests in *stopped*."""
-    guests = facts.guests if outage.storages else ()
+    guests = cluster.guests if outage.storages else ()
     return [
         guest
         for guest in guests
@@ -37,17 +37,17 @@ def running_dependents(facts: Cluster, outage: Outage, stopped: Collection[int] 
     ]
 
 
-def guest_stop_findings(facts: Cluster, vmids: Collection[int]) -> Iterator[Finding]:
+def guest_stop_findings(cluster: Cluster, vmids: Collection[int]) -> Iterator[Finding]:
     """Yield the findings of a plan that stops or restarts the running guests *vmids*, in no particular order."""
     if vmids:
-        outage = outage_of(facts, vmids=vmids)
-        yield from planned_storage_findings(outage, running_dependents(facts, outage))
-        yield from planned_quorum_findings(facts, outage)
+        outage = outage_of(cluster, vmids=vmids)
+        yield from planned_storage_findings(outage, running_dependents(cluster, outage))
+        yield from planned_quorum_findings(cluster, outage)
 
 
-def guest_stop_impact(facts: Cluster, vmids: Collection[int]) -> tuple[str, ...]:
+def guest_stop_impact(cluster: Cluster, vmids: Collection[int]) -> tuple[str, ...]:
     """Return the line of such a plan that names the guests whose storage goes down."""
-    return planned_storage_impact(running_dependents(facts, outage_of(facts, vmids=vmids))) if vmids else ()
+    return planned_storage_impact(running_dependents(cluster, outage_of(cluster, vmids=vmids))) if vmids else ()
 
 
 def planned_storage_findings(outage: Outage, dependents: Iterable[Guest]) -> Iterator[Finding]:
@@ -62,39 +62,39 @@ def planned_storage_impact(dependents: Iterable[Guest]) -> tuple[str, ...]:
     return impact_line("disk I/O hangs or fails while the storage server is down", dependents)
 
 
-def planned_quorum_findings(facts: Cluster, outage: Outage, nodes: Collection[str] = ()) -> Iterator[Finding]:
+def planned_quorum_findings(cluster: Cluster, outage: Outage, nodes: Collection[str] = ()) -> Iterator[Finding]:
     """Yield a finding if a plan that takes down *nodes* loses quorum only because the QNetd server goes down too."""
-    if outage.qdevice is None or not _needs_qdevice(facts, nodes):
+    if outage.qdevice is None or not _needs_qdevice(cluster, nodes):
         return
     message = f"the cluster would lose quorum: {outage.qdevice.describe('the QDevice')}, which goes down in this change"
-    armed = [name for name in cluster_health.armed_nodes(facts) if name not in nodes]
+    armed = [name for name in cluster_health.armed_nodes(cluster) if name not in nodes]
     # HA arms the watchdog of each node to which it moves a resource.
-    resets_nodes = outage.qdevice.is_certain and bool(armed or (nodes and facts.ha.has_resources))
+    resets_nodes = outage.qdevice.is_certain and bool(armed or (nodes and cluster.ha.has_resources))
     if resets_nodes:
         evidence = ("without quorum, the HA watchdog resets the remaining nodes",)
         yield QUORUM_WOULD_BE_LOST.finding(outage.qdevice.node, message, evidence, fix=_MOVE_QNETD)
     else:
-        yield REBOOT_LOSES_QUORUM.finding(facts.cluster or "cluster", message, fix=_MOVE_QNETD)
+        yield REBOOT_LOSES_QUORUM.finding(cluster.name or "cluster", message, fix=_MOVE_QNETD)
 
 
-def lost_storage_findings(facts: Cluster, outage: Outage, lost: Collection[str]) -> Iterator[Finding]:
+def lost_storage_findings(cluster: Cluster, outage: Outage, lost: Collection[str]) -> Iterator[Finding]:
     """Yield a finding for each storage that the guests of other nodes would lose with the nodes *lost*."""
-    dependents = [guest for guest in running_dependents(facts, outage) if guest.node not in lost]
+    dependents = [guest for guest in running_dependents(cluster, outage) if guest.node not in lost]
     for storage, vmids in _by_storage(outage, dependents).items():
         nodes = ", ".join(sorted(lost))
         message = f"the loss of {nodes} would also interrupt {format_vmids(vmids)}: {outage.describe(storage)}"
         yield STORAGE_LOST_WITH_NODE.finding(storage, message, affected=vmids, node=min(lost))
 
 
-def explain_lost_quorum(facts: Cluster, outage: Outage, lost: Collection[str]) -> tuple[tuple[str, ...], Fix]:
+def explain_lost_quorum(cluster: Cluster, outage: Outage, lost: Collection[str]) -> tuple[tuple[str, ...], Fix]:
     """Return the evidence and the fix for a loss of quorum without the nodes *lost*."""
-    if outage.qdevice and _needs_qdevice(facts, lost):
+    if outage.qdevice and _needs_qdevice(cluster, lost):
         return (outage.qdevice.describe("the QDevice"),), _MOVE_QNETD
-    return (), missing_votes_fix(facts, *lost)
+    return (), missing_votes_fix(cluster, *lost)
 
 
-def _needs_qdevice(facts: Cluster, lost: Collection[str]) -> bool:
-    return keeps_quorum(facts, lost, has_qdevice=True) and not keeps_quorum(facts, lost, has_qdevice=False)
+def _needs_qdevice(cluster: Cluster, lost: Collection[str]) -> bool:
+    return keeps_quorum(cluster, lost, has_qdevice=True) and not keeps_quorum(cluster, lost, has_qdevice=False)
 
 
 def _by_storage(outage: Outage, guests: Iterable[Guest]) -> dict[str, list[int]]:

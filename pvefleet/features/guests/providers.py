@@ -66,22 +66,22 @@ def disk_storages(guest: Guest) -> set[str]:
 
 
 @cached_per_facts
-def current_providers(facts: Cluster) -> Providers:
+def current_providers(cluster: Cluster) -> Providers:
     """Return the providers, from :data:`READS`.
 
     A guest that is stopped and stays stopped provides nothing. It may be an old copy of the real server.
     """
-    guests = [guest for guest in facts.guests if _is_in_service(guest)]
-    return find_providers(facts, sorted(guests, key=lambda guest: guest.state is not GuestState.RUNNING))
+    guests = [guest for guest in cluster.guests if _is_in_service(guest)]
+    return find_providers(cluster, sorted(guests, key=lambda guest: guest.state is not GuestState.RUNNING))
 
 
-def find_providers(facts: Cluster, guests: Iterable[Guest]) -> Providers:
+def find_providers(cluster: Cluster, guests: Iterable[Guest]) -> Providers:
     """Return the providers among the nodes and *guests*."""
     candidates = ((Provider(guest.node, guest.vmid), guest.conf) for guest in guests if guest.conf)
-    tables = (node[NEIGHBORS].or_else({}) for node in facts.responding_nodes)
-    hosts = HostIndex(_node_hosts(facts), candidates, {entry for table in tables for entry in table.items()})
-    storages = facts.storages.or_else({})
-    record = facts.corosync_conf
+    tables = (node[NEIGHBORS].or_else({}) for node in cluster.responding_nodes)
+    hosts = HostIndex(_node_hosts(cluster), candidates, {entry for table in tables for entry in table.items()})
+    storages = cluster.storages.or_else({})
+    record = cluster.corosync_conf
     device = record.conf.qdevice if record else None
     return Providers(
         storages=storage_providers(storages, hosts),
@@ -96,14 +96,14 @@ def _is_in_service(guest: Guest) -> bool:
     return guest.state is not GuestState.STOPPED or guest.ha_managed.is_yes or guest.conf.get("onboot") == "1"
 
 
-def _node_hosts(facts: Cluster) -> dict[str, set[str]]:
+def _node_hosts(cluster: Cluster) -> dict[str, set[str]]:
     """Return the names and addresses of each node."""
-    hosts = {peer.name: {peer.name, *(address for _, address in peer.addresses)} for peer in facts.membership.peers}
-    names = facts.names
-    for node in facts.nodes:
+    hosts = {peer.name: {peer.name, *(address for _, address in peer.addresses)} for peer in cluster.membership.peers}
+    names = cluster.names
+    for node in cluster.nodes:
         networks = node[TRANSFER_NETWORKS].or_none
         hosts.setdefault(node.name, set()).update((node.pve_name, *(networks.addresses if networks else ())))
-    members = next((node.members.value for node in facts.responding_nodes if node.members.or_none), None)
+    members = next((node.members.value for node in cluster.responding_nodes if node.members.or_none), None)
     for member in members.nodes if members else ():
         if member.ip:
             hosts.setdefault(names.in_inventory(member.name), set()).add(member.ip)
@@ -111,18 +111,18 @@ def _node_hosts(facts: Cluster) -> dict[str, set[str]]:
 
 
 def outage_of(
-    facts: Cluster, *, nodes: Collection[str] = (), vmids: Collection[int] = (), moved: Collection[int] = ()
+    cluster: Cluster, *, nodes: Collection[str] = (), vmids: Collection[int] = (), moved: Collection[int] = ()
 ) -> Outage:
     """Return what goes down with *nodes* and the guests *vmids*. The guests *moved* leave those nodes while running.
 
     A guest whose own disks become unavailable takes down what it provides.
     """
-    providers = current_providers(facts)
+    providers = current_providers(cluster)
 
     def is_down(provider: Provider, outage: Outage) -> bool:
         if provider.vmid in vmids or (provider.node in nodes and provider.vmid not in moved):
             return True
-        return provider.vmid is not None and bool(outage.storages_of(facts.guests_by_vmid[provider.vmid]))
+        return provider.vmid is not None and bool(outage.storages_of(cluster.guests_by_vmid[provider.vmid]))
 
     outage = Outage({}, None)
     while True:
@@ -133,15 +133,15 @@ def outage_of(
     return Outage(storages, providers.qdevice if providers.qdevice and is_down(providers.qdevice, outage) else None)
 
 
-def keeps_quorum(facts: Cluster, lost: Collection[str], *, has_qdevice: bool) -> bool:
+def keeps_quorum(cluster: Cluster, lost: Collection[str], *, has_qdevice: bool) -> bool:
     """Return whether the remaining nodes would be quorate without *lost*. True if the votes are unknown.
 
     *has_qdevice* is false if the QNetd server goes down too.
     """
-    if facts.is_config_only and (record := facts.corosync_conf):
+    if cluster.is_config_only and (record := cluster.corosync_conf):
         return has_configured_quorum(record.conf, lost, has_qdevice=has_qdevice)
-    members = facts.membership
-    row = quorum_row(facts, members)
+    members = cluster.membership
+    row = quorum_row(cluster, members)
     if row.total is None or row.needed is None or not members.main:
         return True
     present = [peer for peer in members.peers if peer.nodeid in members.main.members]

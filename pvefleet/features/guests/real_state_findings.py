@@ -60,9 +60,9 @@ _START_AFTER_JOIN = (
 )
 
 
-def real_state_findings(facts: Cluster, only: Collection[tuple[str, int]] | None = None) -> Iterator[Finding]:
+def real_state_findings(cluster: Cluster, only: Collection[tuple[str, int]] | None = None) -> Iterator[Finding]:
     """Yield the findings about all guests, or *only* about these, each given as its node and its VMID."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         seen = node.get(MACHINE_STATES)
         processes = node.guest_processes.or_none
         if seen is None or not seen.is_read:
@@ -79,10 +79,10 @@ def real_state_findings(facts: Cluster, only: Collection[tuple[str, int]] | None
         yield from _unanswered_findings(node.name, vms)
         for start in _failed_onboot_starts(node, seen.value):
             if only is None or (node.name, start.vmid) in only:
-                yield _failed_start_finding(with_advice_facts(facts), node.name, start)
+                yield _failed_start_finding(with_advice_facts(cluster), node.name, start)
 
 
-def _failed_start_finding(facts: Cluster, node: str, start: FailedStart) -> Finding:
+def _failed_start_finding(cluster: Cluster, node: str, start: FailedStart) -> Finding:
     # A healthy cluster.status does not pay for this import.
     from pvefleet.features.guests.placement.prerequisites import why_start_fails
 
@@ -90,13 +90,13 @@ def _failed_start_finding(facts: Cluster, node: str, start: FailedStart) -> Find
     error = start.reason or start.errors[-1]
     message = f"onboot {noun} {start.vmid} on {node} failed to start: {error}"
     evidence = [*(line for line in start.errors if not line.endswith(error)), f"task {start.upid}"]
-    fix, cause = ONBOOT_START_FAILED.fix, why_start_fails(facts, start.vmid)
+    fix, cause = ONBOOT_START_FAILED.fix, why_start_fails(cluster, start.vmid)
     if cause:
         evidence.insert(0, cause.as_cause_of(error))
         fix = tuple(
             dict.fromkeys((*cause.fix, pvefleet_step("Then start the guest", TaskCall("guest.start", start.vmid))))
         )
-    failed_at = _failed_start_times(facts, node, start.vmid)
+    failed_at = _failed_start_times(cluster, node, start.vmid)
     # Only its debug log shows why a container does not start.
     needs_debug_log = kind is ObjectKind.CONTAINER and not start.reason
     failure = Failure(
@@ -114,28 +114,28 @@ def _failed_start_finding(facts: Cluster, node: str, start: FailedStart) -> Find
     return replace(ONBOOT_START_FAILED.finding(str(start.vmid), message, evidence, fix=fix), failure=failure)
 
 
-def _failed_start_times(facts: Cluster, node: str, vmid: int) -> list[float]:
+def _failed_start_times(cluster: Cluster, node: str, vmid: int) -> list[float]:
     """Return when each start of the guest has failed since its last successful start."""
-    recent, times = facts.node(node)[GUEST_TASKS].or_none, list[float]()
+    recent, times = cluster.node(node)[GUEST_TASKS].or_none, list[float]()
     for task in recent.tasks if recent else ():
         if task.vmid == vmid and task.ended_at and task.type in ("qmstart", "vzstart"):
             times = [*times, task.ended_at] if task.errors else []
     return times
 
 
-def missed_onboot_findings(facts: Cluster, explained: Collection[int] = ()) -> Iterator[Finding]:
+def missed_onboot_findings(cluster: Cluster, explained: Collection[int] = ()) -> Iterator[Finding]:
     """Yield a finding for the onboot guests of each node that nothing has tried to start since the boot or a join.
 
     The guests in *explained* have a finding that must be fixed first. So have lost quorum and a cluster shutdown.
     """
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         seen, resources = node.get(MACHINE_STATES), ha_resources(node)
         states, processes = seen.or_none if seen else None, node.guest_processes
         if not (states and states.missed_guests and processes and processes.or_none) or resources is None:
             continue
-        if is_start_pending(facts) or not is_pmxcfs_writable(facts, node=node.name).met:
+        if is_start_pending(cluster) or not is_pmxcfs_writable(cluster, node=node.name).met:
             continue
-        exempt = {*explained, *held_guests(facts).value, *_running_guests(facts)}
+        exempt = {*explained, *held_guests(cluster).value, *_running_guests(cluster)}
         exempt.update(resource.vmid for resource in resources)
         exempt.update(start.vmid for start in states.failed_starts)
         if vmids := [vmid for vmid in states.missed_guests if vmid not in exempt]:
@@ -153,21 +153,21 @@ def ha_resources(node: ClusterNode) -> Sequence[HaResource] | None:
     return ha_files.resources.or_none if ha_files else node[GUEST_CONFIGS].ha.or_none
 
 
-def _running_guests(facts: Cluster) -> set[int]:
-    processes = (node.guest_processes.or_none for node in facts.responding_nodes if node.has(GUESTS))
+def _running_guests(cluster: Cluster) -> set[int]:
+    processes = (node.guest_processes.or_none for node in cluster.responding_nodes if node.has(GUESTS))
     return {vmid for found in processes if found for vmid in found.running}
 
 
-def stopped_ha_guest_findings(facts: Cluster) -> Iterator[Finding]:
+def stopped_ha_guest_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each guest that HA reports as started, although no node is running it.
 
     Lost quorum, a missing CRM master, an unresponsive LRM and disarmed HA have findings of their own.
     """
-    ha = facts.ha
+    ha = cluster.ha
     if not (ha.quorate and ha.has_active_master and ha.manager) or ha.manager.disarm:
         return
-    read = {node.name for node in facts.responding_nodes if node.guest_processes.or_none}
-    running = _running_guests(facts)
+    read = {node.name for node in cluster.responding_nodes if node.guest_processes.or_none}
+    running = _running_guests(cluster)
     working = {lrm.name for lrm in ha.lrms if lrm.quorate and lrm.is_fresh and lrm.name in read}
     for sid, resource in ha.resources.or_else({}).items():
         service, owner = ha.services.get(sid), ha.owner(resource.vmid)

@@ -86,61 +86,61 @@ class RescuedGuest:
 
 
 @cached_per_facts
-def rescued_guests(facts: Cluster) -> Mapping[int, RescuedGuest]:
+def rescued_guests(cluster: Cluster) -> Mapping[int, RescuedGuest]:
     """Return the guests whose rescue is not complete, by VMID. Without quorum, their owners are unknown."""
-    facts = with_advice_facts(facts)
-    if not facts.quorate_nodes:
+    cluster = with_advice_facts(cluster)
+    if not cluster.quorate_nodes:
         return {}
-    view, recorded = facts.replication, owed.owed_failbacks(facts)
-    homes = {**dict(_homes_by_job(facts, view)), **dict(_homes_by_black_box(facts, view)), **recorded}
-    optional = {vmid: home for vmid, home in ha_recoveries.recovered_guests(facts) if vmid not in homes}
+    view, recorded = cluster.replication, owed.owed_failbacks(cluster)
+    homes = {**dict(_homes_by_job(cluster, view)), **dict(_homes_by_black_box(cluster, view)), **recorded}
+    optional = {vmid: home for vmid, home in ha_recoveries.recovered_guests(cluster) if vmid not in homes}
     if homes := homes | optional:
         # These guests need a restore or a recovery from a replica, and have findings of their own.
-        excluded = {*owed.held_guests(facts).or_else(()), *guests_without_disks(facts)}
+        excluded = {*owed.held_guests(cluster).or_else(()), *guests_without_disks(cluster)}
         homes = {vmid: home for vmid, home in homes.items() if vmid not in excluded}
     found = {}
     for vmid, home in homes.items():
-        stage = _stage_after_move(facts, vmid, home, is_recorded=vmid in recorded)
+        stage = _stage_after_move(cluster, vmid, home, is_recorded=vmid in recorded)
         job = unsalvaged.job_to(view, vmid, home)
         enabled_job = job.id if job and not job.disabled else ""
-        is_home_down = not _is_member(facts, home)
+        is_home_down = not _is_member(cluster, home)
         found[vmid] = RescuedGuest(
             vmid, home, view.node_of(vmid), stage, vmid in recorded, enabled_job, vmid in optional, is_home_down
         )
-    found |= {guest.vmid: guest for guest in _guests_on_dead_nodes(facts, view)}
+    found |= {guest.vmid: guest for guest in _guests_on_dead_nodes(cluster, view)}
     return dict(sorted(found.items()))
 
 
-def _dead_nodes(facts: Cluster) -> list[str]:
-    members = facts.membership
-    return [node.name for node in facts.nodes if not (node.responded or members.seen_by(node.name))]
+def _dead_nodes(cluster: Cluster) -> list[str]:
+    members = cluster.membership
+    return [node.name for node in cluster.nodes if not (node.responded or members.seen_by(node.name))]
 
 
-def _guests_on_dead_nodes(facts: Cluster, view: ReplicationView) -> Iterator[RescuedGuest]:
-    confirmed = {proof.node for proof in facts.proofs if proof.suffices}
-    for node in _dead_nodes(facts):
-        staying = _ha_guests(facts) | template_vmids(facts)
+def _guests_on_dead_nodes(cluster: Cluster, view: ReplicationView) -> Iterator[RescuedGuest]:
+    confirmed = {proof.node for proof in cluster.proofs if proof.suffices}
+    for node in _dead_nodes(cluster):
+        staying = _ha_guests(cluster) | template_vmids(cluster)
         stage = Stage.OFF if node in confirmed else Stage.DOWN
         for vmid in view.guests.or_else(()):
             if view.node_of(vmid) == node and vmid not in staying:
                 yield RescuedGuest(vmid, node, node, stage)
 
 
-def _homes_by_black_box(facts: Cluster, view: ReplicationView) -> Iterator[tuple[int, str]]:
+def _homes_by_black_box(cluster: Cluster, view: ReplicationView) -> Iterator[tuple[int, str]]:
     """Yield each guest that was last seen on a node that is down, and is elsewhere now, with that node."""
-    for node in _dead_nodes(facts):
-        yield from ((vmid, node) for vmid in last_seen_guests(facts, node) if view.node_of(vmid) not in ("", node))
+    for node in _dead_nodes(cluster):
+        yield from ((vmid, node) for vmid in last_seen_guests(cluster, node) if view.node_of(vmid) not in ("", node))
 
 
-def _homes_by_job(facts: Cluster, view: ReplicationView) -> Iterator[tuple[int, str]]:
+def _homes_by_job(cluster: Cluster, view: ReplicationView) -> Iterator[tuple[int, str]]:
     """Yield each guest that has arrived on its owner without a migration, with the node that it came from."""
     targets = {effective_target(view, job) for job in view.jobs if not _has_succeeded(view, job)}
-    for node in (node.name for node in facts.nodes if node.name in targets):
-        for guest in displaced_guests(facts, node):
+    for node in (node.name for node in cluster.nodes if node.name in targets):
+        for guest in displaced_guests(cluster, node):
             job = view.jobs_by_id[guest.job.id]
             # An owner outside the cluster may have lost the state of its jobs in a reinstallation.
-            is_known = guest.confirmed and _is_member(facts, guest.owner)
-            if is_known and not guest.new_job and _has_come_from(facts, job, node):
+            is_known = guest.confirmed and _is_member(cluster, guest.owner)
+            if is_known and not guest.new_job and _has_come_from(cluster, job, node):
                 yield job.guest, node
 
 
@@ -151,30 +151,30 @@ def _has_succeeded(view: ReplicationView, job: ReplicationJob) -> bool:
     return bool(state and state.last_sync) and job.target == effective_target(view, job)
 
 
-def _has_come_from(facts: Cluster, job: ReplicationJob, node: str) -> bool:
+def _has_come_from(cluster: Cluster, job: ReplicationJob, node: str) -> bool:
     """Check that the guest was on *node*, to which its *job* has not succeeded yet.
 
     The job may instead have lost its state, or lead to a third node that has only ever had a replica.
     """
-    view = facts.replication
+    view = cluster.replication
     others = [other for other in view.jobs_of(job.guest) if other is not job]
     if job.source == node:
         return True
     if not all(_has_succeeded(view, other) for other in others):
         return False
-    if not _is_member(facts, node):
+    if not _is_member(cluster, node):
         return True
-    volumes = _volumes_on(facts, node).get(job.guest, {})
-    if others and not _has_booted_since(facts, node, [name for names in volumes.values() for name in names]):
+    volumes = _volumes_on(cluster, node).get(job.guest, {})
+    if others and not _has_booted_since(cluster, node, [name for names in volumes.values() for name in names]):
         return False
     is_salvaged = any(name.startswith("salvage-") for name in volumes)
-    return job.disabled or is_salvaged or (_were_volumes_read(facts) and (job.guest, node) in _unsalvaged(facts))
+    return job.disabled or is_salvaged or (_were_volumes_read(cluster) and (job.guest, node) in _unsalvaged(cluster))
 
 
 @cached_per_facts
-def _volumes_on(facts: Cluster, node: str) -> Mapping[int, Mapping[str, frozenset[str]]]:
+def _volumes_on(cluster: Cluster, node: str) -> Mapping[int, Mapping[str, frozenset[str]]]:
     """Return the replication snapshots on *node* by VMID and volume name, including those of salvaged volumes."""
-    member, found = facts.replication.owners.get(node), dict[int, dict[str, frozenset[str]]]()
+    member, found = cluster.replication.owners.get(node), dict[int, dict[str, frozenset[str]]]()
     for dataset, snapshots in ((member.replication_snapshots if member else None) or {}).items():
         name = dataset.rpartition("/")[2]
         vmid = name.partition("-disk-")[0].rpartition("-")[2]
@@ -183,56 +183,58 @@ def _volumes_on(facts: Cluster, node: str) -> Mapping[int, Mapping[str, frozense
     return found
 
 
-def _has_booted_since(facts: Cluster, node: str, snapshots: Collection[str]) -> bool:
+def _has_booted_since(cluster: Cluster, node: str, snapshots: Collection[str]) -> bool:
     machine, newest = (
-        facts.node(node).machine.or_none,
+        cluster.node(node).machine.or_none,
         max((replication_time_of(name) or 0 for name in snapshots), default=0),
     )
     return machine is not None and 0 < newest < machine.clock - machine.uptime
 
 
-def _stage_after_move(facts: Cluster, vmid: int, home: str, *, is_recorded: bool) -> Stage:
-    if vmid in owed.owed_starts(facts).or_else(()):
+def _stage_after_move(cluster: Cluster, vmid: int, home: str, *, is_recorded: bool) -> Stage:
+    if vmid in owed.owed_starts(cluster).or_else(()):
         return Stage.MOVED
-    if _is_member(facts, home):
-        has_old_data = (vmid, home) in _unsalvaged(facts) or old_volumes.old_volumes(facts, vmid, home).needs_salvage
+    if _is_member(cluster, home):
+        has_old_data = (vmid, home) in _unsalvaged(cluster) or old_volumes.old_volumes(
+            cluster, vmid, home
+        ).needs_salvage
         return Stage.BACK if has_old_data else Stage.SAVED
     # Without a record, a start cannot be discarded. It is therefore advised only until the node is back.
-    guest = facts.guests_by_vmid.get(vmid)
+    guest = cluster.guests_by_vmid.get(vmid)
     if is_recorded or guest is None or guest.state is not GuestState.STOPPED:
         return Stage.RUNNING
-    is_waiting = _may_have_been_running(facts, guest, home) and vmid not in _ha_guests(facts)
+    is_waiting = _may_have_been_running(cluster, guest, home) and vmid not in _ha_guests(cluster)
     return Stage.MOVED if is_waiting else Stage.RUNNING
 
 
 @cached_per_facts
-def _ha_guests(facts: Cluster) -> frozenset[int]:
-    resources = facts.ha.resources.or_else({}).values()
+def _ha_guests(cluster: Cluster) -> frozenset[int]:
+    resources = cluster.ha.resources.or_else({}).values()
     return frozenset(resource.vmid for resource in resources if resource.state != "ignored")
 
 
-def _may_have_been_running(facts: Cluster, guest: Guest, node: str) -> bool:
-    last = _last_seen(facts, node).get(guest.vmid)
+def _may_have_been_running(cluster: Cluster, guest: Guest, node: str) -> bool:
+    last = _last_seen(cluster, node).get(guest.vmid)
     return not guest.is_template and (last is None or last.was_running or last.state != "stopped")
 
 
 _last_seen = cached_per_facts(last_seen_guests)
 
 
-def _is_member(facts: Cluster, node: str) -> bool:
-    return any(member.name == node for member in facts.quorate_nodes)
+def _is_member(cluster: Cluster, node: str) -> bool:
+    return any(member.name == node for member in cluster.quorate_nodes)
 
 
-def _were_volumes_read(facts: Cluster) -> bool:
-    return all(ZFS in node.sections for node in facts.responding_nodes)
+def _were_volumes_read(cluster: Cluster) -> bool:
+    return all(ZFS in node.sections for node in cluster.responding_nodes)
 
 
 @cached_per_facts
-def _unsalvaged(facts: Cluster) -> frozenset[tuple[int, str]]:
+def _unsalvaged(cluster: Cluster) -> frozenset[tuple[int, str]]:
     """Return each guest and member node that has its unreplicated data, or whose volumes were not compared."""
-    if _were_volumes_read(facts):
-        return frozenset(unsalvaged.unsalvaged_findings(facts))
-    return frozenset(unsynced_replicas(facts))
+    if _were_volumes_read(cluster):
+        return frozenset(unsalvaged.unsalvaged_findings(cluster))
+    return frozenset(unsynced_replicas(cluster))
 
 
 def next_command(guests: Collection[RescuedGuest]) -> TaskCall | None:
@@ -260,15 +262,15 @@ def start_command(vmids: Collection[int]) -> TaskCall:
     return TaskCall("guest.start", selector_for(list(vmids)))
 
 
-def moved_guests(facts: Cluster, home: str = "") -> list[RescuedGuest]:
+def moved_guests(cluster: Cluster, home: str = "") -> list[RescuedGuest]:
     """Return the rescued guests that have left the node *home*, or any failed node."""
-    guests = rescued_guests(facts).values()
+    guests = rescued_guests(cluster).values()
     return [guest for guest in guests if guest.node != guest.home and home in ("", guest.home)]
 
 
-def rescue_advice(facts: Cluster, home: str = "") -> Fix:
+def rescue_advice(cluster: Cluster, home: str = "") -> Fix:
     """Return the steps for the guests that have left *home*, or any failed node. The last is the next command."""
-    guests = moved_guests(facts, home)
+    guests = moved_guests(cluster, home)
     if not guests:
         return ()
     if any(guest.is_endangered for guest in guests):
@@ -276,10 +278,10 @@ def rescue_advice(facts: Cluster, home: str = "") -> Fix:
         caution = remark("keep the failed node powered off until replication to it is disabled")
         return caution, *run_next(next_command(guests))
     later = []
-    for node in sorted({guest.home for guest in guests if not _is_member(facts, guest.home)}):
+    for node in sorted({guest.home for guest in guests if not _is_member(cluster, guest.home)}):
         vmids = [guest.vmid for guest in guests if guest.home == node]
         condition = f"when {node} is back"
-        if any(facts.replication.jobs_of(vmid) or owed.left_volumes(facts, vmid, node) for vmid in vmids):
+        if any(cluster.replication.jobs_of(vmid) or owed.left_volumes(cluster, vmid, node) for vmid in vmids):
             later.append(pvefleet_step("save its unreplicated data", salvage_command(node), condition=condition))
             later.append(pvefleet_step("then fail back the guests", failback_command(node)))
         else:
@@ -292,12 +294,12 @@ def advice_after_run(outcome: Outcome[Any], home: str = "") -> Fix:
     return rescue_advice(outcome.observe(READS), home) if outcome.observe else ()
 
 
-def owed_a_start(facts: Cluster, node: str, vmids: Iterable[int]) -> tuple[int, ...] | None:
+def owed_a_start(cluster: Cluster, node: str, vmids: Iterable[int]) -> tuple[int, ...] | None:
     """Return the guests of the failed *node* that were running, or may have been.
 
     Return None if the record of owed starts is unreadable, so that a failover does not wait for it.
     """
-    if not owed.recorded_starts(facts).is_read:
+    if not owed.recorded_starts(cluster).is_read:
         return None
-    guests, held = facts.guests_by_vmid, owed.held_guests(facts).or_else({})
-    return tuple(vmid for vmid in vmids if vmid not in held and _may_have_been_running(facts, guests[vmid], node))
+    guests, held = cluster.guests_by_vmid, owed.held_guests(cluster).or_else({})
+    return tuple(vmid for vmid in vmids if vmid not in held and _may_have_been_running(cluster, guests[vmid], node))

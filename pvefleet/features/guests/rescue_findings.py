@@ -26,25 +26,25 @@ from pvefleet.model.replicas.jobs import effective_target
 from pvefleet.model.replicas.unreplicated import begins_with_protection, protection_fix
 
 
-def failback_findings(facts: Cluster) -> Iterator[Finding]:
+def failback_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield one finding for each returned node whose guests are still on other nodes."""
-    for home, guests in _by_returned_node(facts).items():
+    for home, guests in _by_returned_node(cluster).items():
         vmids = [guest.vmid for guest in guests]
         message = f"{format_vmids(vmids)} {'was' if len(vmids) == 1 else 'were'} failed over from {home}, which is back"
         places = f"now on {listed(sorted({guest.node for guest in guests}))}"
-        old_data = [line for vmid in vmids for line in old_volumes(facts, vmid, home).evidence]
+        old_data = [line for vmid in vmids for line in old_volumes(cluster, vmid, home).evidence]
         yield FAILBACK_PENDING.finding(home, message, [places, *old_data], fix=_way_back(guests), affected=vmids)
-    for home in dict.fromkeys(guest.home for guest in moved_guests(facts) if guest.is_optional):
-        vmids = [guest.vmid for guest in moved_guests(facts, home) if guest.is_optional]
-        machine = facts.node(home).machine.or_none
+    for home in dict.fromkeys(guest.home for guest in moved_guests(cluster) if guest.is_optional):
+        vmids = [guest.vmid for guest in moved_guests(cluster, home) if guest.is_optional]
+        machine = cluster.node(home).machine.or_none
         if machine and machine.uptime < RECENT_BOOT_SECONDS:
             message = f"HA has recovered {format_vmids(vmids)} from {home}, which is back"
             yield RECOVERED_BY_HA.finding(home, message, affected=vmids)
 
 
-def _by_returned_node(facts: Cluster) -> Mapping[str, Sequence[RescuedGuest]]:
+def _by_returned_node(cluster: Cluster) -> Mapping[str, Sequence[RescuedGuest]]:
     found: dict[str, list[RescuedGuest]] = {}
-    for guest in moved_guests(facts):
+    for guest in moved_guests(cluster):
         if guest.stage in (Stage.BACK, Stage.SAVED) and not guest.is_optional:
             found.setdefault(guest.home, []).append(guest)
     return found
@@ -56,33 +56,33 @@ def _way_back(guests: Sequence[RescuedGuest]) -> Fix:
     return (FAIL_BACK, DISCARD_FAILBACK) if any(guest.by_failover for guest in guests) else (FAIL_BACK,)
 
 
-def advice_for_jobs(facts: Cluster) -> Mapping[str, Fix]:
+def advice_for_jobs(cluster: Cluster) -> Mapping[str, Fix]:
     """Return the way back for each job that replicates a rescued guest to its returned node, by job ID."""
-    view, found = facts.replication, {}
-    for finding in failback_findings(facts):
+    view, found = cluster.replication, {}
+    for finding in failback_findings(cluster):
         for job in (job for vmid in finding.affected for job in view.jobs_of(int(vmid))):
             if effective_target(view, job) == finding.subject:
                 found[job.id] = tuple(step for step in finding.advice if not step.condition)
     return found
 
 
-def with_way_back(facts: Cluster, finding: Finding, *, vmid: int, node: str) -> Finding:
+def with_way_back(cluster: Cluster, finding: Finding, *, vmid: int, node: str) -> Finding:
     """Return the finding about the guest's unreplicated data on *node*, with the salvage of all rescued guests."""
-    guest = rescued_guests(facts).get(vmid)
+    guest = rescued_guests(cluster).get(vmid)
     is_rescued = guest is not None and (guest.home, guest.stage) == (node, Stage.BACK)
     if is_rescued and [step.task for step in finding.advice] == ["guest.salvage"]:
         return finding.with_advice(replace(step, command=salvage_command(node)) for step in finding.advice)
     return finding
 
 
-def with_start_first(facts: Cluster, findings: Iterable[Finding]) -> Iterator[Finding]:
+def with_start_first(cluster: Cluster, findings: Iterable[Finding]) -> Iterator[Finding]:
     """Add the start of the guests that have left a dead node to its advice. Only the protection of data comes first."""
     for finding in findings:
-        guests = moved_guests(facts, finding.subject) if finding.code == NODE_DOWN else []
+        guests = moved_guests(cluster, finding.subject) if finding.code == NODE_DOWN else []
         if waiting := [guest.vmid for guest in guests if guest.stage is Stage.MOVED]:
             condition = "Unless they should stay off"
             start = pvefleet_step("start the guests that were moved", start_command(waiting), condition=condition)
-            position = len(protection_fix(facts, finding.subject)) if begins_with_protection(finding.advice) else 0
+            position = len(protection_fix(cluster, finding.subject)) if begins_with_protection(finding.advice) else 0
             yield finding.with_advice((*finding.advice[:position], start, *finding.advice[position:]))
         else:
             yield finding

@@ -32,9 +32,9 @@ class SelectedGuests:
     outside: tuple[Guest, ...] = ()
 
 
-def select_guests(facts: Cluster, selector: str, on: Sequence[str], *, only_running: bool = False) -> SelectedGuests:
+def select_guests(cluster: Cluster, selector: str, on: Sequence[str], *, only_running: bool = False) -> SelectedGuests:
     """Return the guests that *selector* selects on the nodes *on*, or on all nodes if *on* is empty."""
-    chosen = match_guests(facts, parse(selector), on)
+    chosen = match_guests(cluster, parse(selector), on)
     astray = tuple(guest for guest in chosen.guests if guest.outside and guest.node not in on)
     guests = [guest for guest in chosen.guests if guest not in astray] if astray else chosen.guests
     templates = tuple(guest for guest in guests if guest.is_template)
@@ -44,17 +44,17 @@ def select_guests(facts: Cluster, selector: str, on: Sequence[str], *, only_runn
     return SelectedGuests(tuple(wanted), templates, tuple(unclear), astray, chosen.outside)
 
 
-def require_guest_list(facts: Cluster, error: type[Refused] = Refused) -> None:
+def require_guest_list(cluster: Cluster, error: type[Refused] = Refused) -> None:
     """Raise *error* if no guest is known because the guest list was not read. That is not an empty selection."""
-    inventory = facts.guest_inventory
+    inventory = cluster.guest_inventory
     if not (inventory.known or inventory.guests):
-        raise unread_guest_list(facts, error)
+        raise unread_guest_list(cluster, error)
 
 
-def select_single_guest(facts: Cluster, selector: str) -> Guest:
+def select_single_guest(cluster: Cluster, selector: str) -> Guest:
     """Return the guest that *selector* selects. Raise a UsageError unless it selects exactly one."""
-    guests = match_guests(facts, parse(selector)).guests
-    require_guest_list(facts)
+    guests = match_guests(cluster, parse(selector)).guests
+    require_guest_list(cluster)
     if len(guests) != 1:
         raise UsageError(f"{selector!r} selects {count(len(guests), 'guest')}, but this command needs exactly one")
     return guests[0]

@@ -23,21 +23,21 @@ CODES: frozenset[str] = frozenset(
 """The codes of :func:`data_findings`. The subject of each is a VMID."""
 
 
-def data_findings(facts: Cluster, vmids: Collection[int]) -> Iterator[Finding]:
+def data_findings(cluster: Cluster, vmids: Collection[int]) -> Iterator[Finding]:
     """Yield the unexplained disks, second instances and missing options of those guests that are not running yet."""
-    guests = facts.guests_by_vmid
+    guests = cluster.guests_by_vmid
     if stopped := {vmid for vmid in vmids if vmid in guests and guests[vmid].state is not GuestState.RUNNING}:
-        yield from discrepancy_findings(facts, compare_with_config(facts), stopped)
+        yield from discrepancy_findings(cluster, compare_with_config(cluster), stopped)
     for vmid in sorted(stopped):
-        if names := missing_options(facts, vmid):
+        if names := missing_options(cluster, vmid):
             yield missing_options_finding(vmid, names)
 
 
-def missing_options(facts: Cluster, vmid: int) -> tuple[str, ...]:
+def missing_options(cluster: Cluster, vmid: int) -> tuple[str, ...]:
     """Return the options that a download has withheld from a held guest, and that have not been set again."""
-    if not awaits_verification(facts, vmid):
+    if not awaits_verification(cluster, vmid):
         return ()
-    guest, names = facts.guests_by_vmid.get(vmid), held_guests(facts).value[vmid].missing_options
+    guest, names = cluster.guests_by_vmid.get(vmid), held_guests(cluster).value[vmid].missing_options
     return tuple(name for name in names if guest is None or guest.conf is None or guest.conf.get(name) is None)
 
 
@@ -47,17 +47,17 @@ def missing_options_finding(vmid: int, names: Sequence[str]) -> Finding:
     return GUEST_OPTIONS_MISSING.finding(str(vmid), message, affected=(vmid,))
 
 
-def blocking_doubt_findings(facts: Cluster, vmids: Collection[int]) -> Iterator[Finding]:
+def blocking_doubt_findings(cluster: Cluster, vmids: Collection[int]) -> Iterator[Finding]:
     """Yield what could not be compared, as risks to accept, if a guest's configuration comes from a backup."""
-    if any(awaits_verification(facts, vmid) for vmid in vmids):
-        yield from doubt_findings(compare_with_config(facts).doubts)
+    if any(awaits_verification(cluster, vmid) for vmid in vmids):
+        yield from doubt_findings(compare_with_config(cluster).doubts)
 
 
-def doubt_notes(facts: Cluster, reported: Collection[str] = ()) -> tuple[str, ...]:
+def doubt_notes(cluster: Cluster, reported: Collection[str] = ()) -> tuple[str, ...]:
     """Return a line for a plan that says what could not be compared, except for the *reported* nodes.
 
     This does not block a start, because a storage may come up only with the guest that provides it.
     """
-    doubts = (doubt for doubt in compare_with_config(facts).doubts if not doubt.cluster)
+    doubts = (doubt for doubt in compare_with_config(cluster).doubts if not doubt.cluster)
     subjects = sorted({doubt.subject for doubt in doubts}.difference(reported))
     return (f"not searched for newer data of the guests: {', '.join(subjects)}",) if subjects else ()

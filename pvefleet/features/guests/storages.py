@@ -44,29 +44,29 @@ def ram_state_volumes(conf: GuestConf) -> frozenset[str]:
     return frozenset(filter(None, found))
 
 
-def shared_storages(facts: Cluster, guest: Guest) -> tuple[str, ...]:
-    """Return the shared storages that hold a guest's disks. *facts* must hold REPLICATION."""
-    known = facts.storages.or_else({})
+def shared_storages(cluster: Cluster, guest: Guest) -> tuple[str, ...]:
+    """Return the shared storages that hold a guest's disks. The facts must hold REPLICATION."""
+    known = cluster.storages.or_else({})
     used = storages_of(guest.conf) if guest.conf else frozenset[str]()
     return tuple(sorted(name for name in used if name in known and is_shared(known[name])))
 
 
 def full_storage_findings(
-    facts: Cluster, guests: Iterable[Guest], *, percent: float, memory: RamStates | None = None
+    cluster: Cluster, guests: Iterable[Guest], *, percent: float, memory: RamStates | None = None
 ) -> Iterator[Finding]:
     """Yield findings for the guests' storages that are more than *percent* full or whose usage is unknown.
 
-    What the snapshots allocate, such as the RAM in *memory*, counts as used. *facts* must hold ROOM and REPLICATION.
+    What the snapshots allocate, such as the RAM in *memory*, counts as used. The facts must hold ROOM and REPLICATION.
     """
     found: dict[tuple[Kind, str, str], dict[str, str]] = defaultdict(dict)
-    for (node, name), risk in _risks(facts, guests, percent, memory or {}).items():
+    for (node, name), risk in _risks(cluster, guests, percent, memory or {}).items():
         found[risk.kind, name, risk.why][node] = f"{node}: {risk.evidence}"
     for (kind, name, why), evidence in found.items():
         yield kind.finding(name, why, tuple(evidence.values()), node=next(iter(evidence)))
 
 
 def guests_on_full_storage(
-    facts: Cluster,
+    cluster: Cluster,
     guests: Collection[Guest],
     *,
     percent: float,
@@ -74,7 +74,7 @@ def guests_on_full_storage(
     memory: RamStates | None = None,
 ) -> dict[int, str]:
     """Return the guests on a nearly full or unread storage, with the reason, unless *accepted* as ``CODE:SUBJECT``."""
-    risks = _risks(facts, guests, percent, memory or {})
+    risks = _risks(cluster, guests, percent, memory or {})
     found = {}
     for guest in guests:
         for name in _used(guest, memory or {}):
@@ -100,20 +100,20 @@ def _used(guest: Guest, memory: RamStates) -> tuple[str, ...]:
 
 
 def _risks(
-    facts: Cluster, guests: Iterable[Guest], percent: float, memory: RamStates
+    cluster: Cluster, guests: Iterable[Guest], percent: float, memory: RamStates
 ) -> Mapping[tuple[str, str], _Risk]:
     """Return the risks for snapshots on these guests' storages, by node and storage.
 
     Nodes whose /etc/pve is not writable are skipped, because their guests get a separate finding.
     """
     guests = tuple(guests)
-    new_bytes = _allocated_bytes(facts, guests, memory)
+    new_bytes = _allocated_bytes(cluster, guests, memory)
     used: dict[str, set[str]] = defaultdict(set)
     for guest in guests:
         used[guest.node].update(_used(guest, memory))
     found = {}
-    for node in facts.responding_nodes:
-        if node.name not in used or not cluster_health.is_pmxcfs_writable(facts, node=node.name).met:
+    for node in cluster.responding_nodes:
+        if node.name not in used or not cluster_health.is_pmxcfs_writable(cluster, node=node.name).met:
             continue
         read = node.storage_states.or_none
         rows = {storage.name: storage for storage in read or ()}
@@ -132,14 +132,14 @@ def _risks(
     return found
 
 
-def _allocated_bytes(facts: Cluster, guests: Iterable[Guest], memory: RamStates) -> Mapping[tuple[str, str], int]:
+def _allocated_bytes(cluster: Cluster, guests: Iterable[Guest], memory: RamStates) -> Mapping[tuple[str, str], int]:
     """Return the bytes that the snapshots allocate, by node and storage. A shared storage sums up all nodes."""
-    known = facts.storages.or_else({})
+    known = cluster.storages.or_else({})
     sums: dict[tuple[str, str], int] = {}
     for guest in guests:
         for name, size in (*([memory[guest.vmid]] if guest.vmid in memory else ()), *_thick_disks(guest, known)):
             shared = name in known and is_shared(known[name])
-            for node in [member.name for member in facts.responding_nodes] if shared else [guest.node]:
+            for node in [member.name for member in cluster.responding_nodes] if shared else [guest.node]:
                 sums[node, name] = sums.get((node, name), 0) + size
     return sums
 

@@ -12,23 +12,23 @@ from pvefleet.model.guests.guest import Guest
 from pvefleet.model.nodes.thin_pools import PoolFault, stopped_storages
 
 
-def unwritable_pools(facts: Cluster, node: str, storages: Iterable[str]) -> list[PoolFault]:
+def unwritable_pools(cluster: Cluster, node: str, storages: Iterable[str]) -> list[PoolFault]:
     """Return the faults that stop writes to these *storages* on *node*."""
-    stopped = stopped_storages(facts, node)
+    stopped = stopped_storages(cluster, node)
     used = set(storages) if stopped else set()
     return list(dict.fromkeys(fault for name, fault in stopped.items() if name in used))
 
 
-def unwritable_pools_of(facts: Cluster, guest: Guest) -> list[PoolFault]:
+def unwritable_pools_of(cluster: Cluster, guest: Guest) -> list[PoolFault]:
     """Return the faults that stop writes to the disks of *guest*."""
-    return unwritable_pools(facts, guest.node, _storage_names(guest))
+    return unwritable_pools(cluster, guest.node, _storage_names(guest))
 
 
-def unwritable_pool_findings(facts: Cluster, writes: Iterable[tuple[int, str, Iterable[str]]]) -> Iterator[Finding]:
+def unwritable_pool_findings(cluster: Cluster, writes: Iterable[tuple[int, str, Iterable[str]]]) -> Iterator[Finding]:
     """Yield a finding for each pool that a plan cannot write. *writes* has each guest's VMID, node and storages."""
     guests: dict[PoolFault, list[int]] = {}
     for vmid, node, storages in writes:
-        for fault in unwritable_pools(facts, node, storages):
+        for fault in unwritable_pools(cluster, node, storages):
             guests.setdefault(fault, []).append(vmid)
     for fault, vmids in guests.items():
         evidence = [f"this change needs the pool for these guests: {listed(vmids)}"]

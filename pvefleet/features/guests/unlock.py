@@ -138,25 +138,25 @@ class RemoveLock(Procedure[Premise]):
     def nothing_to_do_reason(self) -> str:
         return f"guest {self.guest} is not locked"
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        guest = select_single_guest(facts, self.guest)
-        yield from unlock_findings(facts, node=guest.node, vmid=guest.vmid, any_lock=self.any_lock)
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        guest = select_single_guest(cluster, self.guest)
+        yield from unlock_findings(cluster, node=guest.node, vmid=guest.vmid, any_lock=self.any_lock)
 
-    def premise(self, facts: Cluster) -> Premise:
-        guest = select_single_guest(facts, self.guest)
-        current = guest_marks.marked_guest(facts, node=guest.node, vmid=guest.vmid)
+    def premise(self, cluster: Cluster) -> Premise:
+        guest = select_single_guest(cluster, self.guest)
+        current = guest_marks.marked_guest(cluster, node=guest.node, vmid=guest.vmid)
         if current is None or current.conf is None:
             raise Refused(f"the configuration of guest {guest.vmid} could not be read on {guest.node}")
         incomplete = tuple(snapshot.name for snapshot in current.conf.snapshots if snapshot.snapstate)
         lock = current.conf.get("lock") or ""
         newest = _newest_snapshot(guest.conf) if lock == "rollback" else ""
-        down = _confirmed_down(facts) if lock and lock not in LOCAL_LOCKS else ()
+        down = _confirmed_down(cluster) if lock and lock not in LOCAL_LOCKS else ()
         return Premise(PlacedGuest(guest.vmid, guest.type, guest.node), lock, incomplete, newest, down)
 
     def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
         return (premise.place.vmid,)
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         left = _LEFT_BEHIND.get(premise.lock)
         return (f"the interrupted operation may have left {left}",) if left else ()
 
@@ -215,25 +215,25 @@ def _newest_snapshot(conf: GuestConf | None) -> str:
     return max(complete, key=lambda snapshot: snapshot.snaptime or 0).name if complete else ""
 
 
-def _confirmed_down(facts: Cluster) -> tuple[str, ...]:
-    return tuple(sorted(proof.node for proof in facts.proofs if proof.suffices))
+def _confirmed_down(cluster: Cluster) -> tuple[str, ...]:
+    return tuple(sorted(proof.node for proof in cluster.proofs if proof.suffices))
 
 
-def _nodes_with_unknown_tasks(facts: Cluster, owner: str) -> list[str]:
-    read = {node.name for node in facts.nodes if node[GUEST_MARKS].tasks.is_read}
-    known = read | (set(_confirmed_down(facts)) - {owner})
-    return [name for name in possible_task_nodes(facts, owner) if name not in known]
+def _nodes_with_unknown_tasks(cluster: Cluster, owner: str) -> list[str]:
+    read = {node.name for node in cluster.nodes if node[GUEST_MARKS].tasks.is_read}
+    known = read | (set(_confirmed_down(cluster)) - {owner})
+    return [name for name in possible_task_nodes(cluster, owner) if name not in known]
 
 
-def are_all_tasks_known(facts: Cluster, *, owner: str) -> Verdict:
+def are_all_tasks_known(cluster: Cluster, *, owner: str) -> Verdict:
     """Check that every node in the cluster of *owner* has reported its running tasks, or is confirmed down."""
-    unread = _nodes_with_unknown_tasks(facts, owner)
+    unread = _nodes_with_unknown_tasks(cluster, owner)
     return unmet(f"the task list of {', '.join(unread)} could not be read") if unread else MET
 
 
-def unlock_findings(facts: Cluster, *, node: str, vmid: int, any_lock: bool) -> Iterator[Finding]:
+def unlock_findings(cluster: Cluster, *, node: str, vmid: int, any_lock: bool) -> Iterator[Finding]:
     """Yield findings for what blocks removing the guest's lock or makes it risky."""
-    guest = guest_marks.marked_guest(facts, node=node, vmid=vmid)
+    guest = guest_marks.marked_guest(cluster, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
         message = f"the configuration of guest {vmid} could not be read on {node}"
         yield LOCK_USE_UNKNOWN.finding(str(vmid), message, node=node)
@@ -251,16 +251,16 @@ def unlock_findings(facts: Cluster, *, node: str, vmid: int, any_lock: bool) -> 
         )
         yield LOCK_IS_NOT_STALE.finding(str(vmid), message, fix=fix)
         return
-    unread = _nodes_with_unknown_tasks(facts, node)
+    unread = _nodes_with_unknown_tasks(cluster, node)
     if unread and (lock not in LOCAL_LOCKS or node in unread):
         message = f"{name} is locked ({lock}), and the task list of {', '.join(unread)} could not be read"
-        causes = [cause for proof in facts.proofs if proof.node == unread[0] for cause in proof.findings]
-        fix = () if node in unread else _fix_for_unread_node(facts, unread[0], causes, reads_evidence=any_lock)
+        causes = [cause for proof in cluster.proofs if proof.node == unread[0] for cause in proof.findings]
+        fix = () if node in unread else _fix_for_unread_node(cluster, unread[0], causes, reads_evidence=any_lock)
         evidence = [cause.message for cause in causes]
         yield LOCK_USE_UNKNOWN.finding(
             str(vmid), message, evidence, fix=fix, node=unread[0], owner=node, program=PROGRAMS[guest.type]
         )
-    elif tasks := guest_marks.lock_holding_tasks(facts, guest):
+    elif tasks := guest_marks.lock_holding_tasks(cluster, guest):
         names = [task.upid.text for task in tasks]
         message = f"{name} is locked ({lock}) by a task that is still running"
         yield LOCK_HELD_BY_TASK.finding(str(vmid), message, names, node=tasks[0].upid.node)
@@ -271,11 +271,11 @@ def unlock_findings(facts: Cluster, *, node: str, vmid: int, any_lock: bool) -> 
         yield GUEST_INCOMPLETE.finding(str(vmid), message, node=node, program=PROGRAMS[guest.type])
 
 
-def _fix_for_unread_node(facts: Cluster, name: str, causes: list[Finding], *, reads_evidence: bool) -> Fix:
+def _fix_for_unread_node(cluster: Cluster, name: str, causes: list[Finding], *, reads_evidence: bool) -> Fix:
     """Return how to rule out a task on the node *name*. *causes* say why the node is not confirmed down."""
-    if facts.find_node(name) is None:
+    if cluster.find_node(name) is None:
         return _FIX_BY_HAND
-    if any(proof.node == name and needs_statement_for_bmc(proof) for proof in facts.proofs):
+    if any(proof.node == name and needs_statement_for_bmc(proof) for proof in cluster.proofs):
         return _STATE_OFF_WITHOUT_BMC
     if causes and needs_only_statement(causes[0]):
         return _STATE_OFF

@@ -39,9 +39,9 @@ class DiskSnapshot:
         return base_name(self.path), self.name if self.inside else ""
 
 
-def storage_listings(facts: Cluster, node: str) -> tuple[StorageVolumes, ...]:
+def storage_listings(cluster: Cluster, node: str) -> tuple[StorageVolumes, ...]:
     """Return the listings of a node's storages, or none if they were not read."""
-    member = facts.responding_node(node)
+    member = cluster.responding_node(node)
     return member[VOLUMES].or_else(()) if member else ()
 
 
@@ -51,17 +51,17 @@ def listed_places(listing: StorageVolumes) -> frozenset[Place]:
     return frozenset((*((base_name(path), "") for path in listing.names), *inside))
 
 
-def is_snapshot_listed(facts: Cluster, node: str, volume: str, name: str) -> bool:
+def is_snapshot_listed(cluster: Cluster, node: str, volume: str, name: str) -> bool:
     """Return whether *node* lists the snapshot *name* of the volume ID *volume*. False if VOLUMES was not read."""
     storage, _, path = volume.partition(":")
-    listed = _places_by_storage(facts, node).get(storage)
+    listed = _places_by_storage(cluster, node).get(storage)
     return listed is not None and not listed[1].isdisjoint(snapshot_places(listed[0], path, name))
 
 
 @cached_per_facts
-def _places_by_storage(facts: Cluster, node: str) -> Mapping[str, tuple[str, frozenset[Place]]]:
+def _places_by_storage(cluster: Cluster, node: str) -> Mapping[str, tuple[str, frozenset[Place]]]:
     """Return the type and the contents of each listed storage."""
-    return {listing.storage: (listing.type, listed_places(listing)) for listing in storage_listings(facts, node)}
+    return {listing.storage: (listing.type, listed_places(listing)) for listing in storage_listings(cluster, node)}
 
 
 def listed_snapshots(listing: StorageVolumes) -> Iterator[DiskSnapshot]:

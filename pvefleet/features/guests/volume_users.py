@@ -26,15 +26,15 @@ def disk_name(volume: str) -> str:
     return _FORMAT.sub("", volume.rpartition("/")[2].rpartition(":")[2])
 
 
-def users_of(facts: Cluster, volume: str) -> Sequence[Guest]:
+def users_of(cluster: Cluster, volume: str) -> Sequence[Guest]:
     """Return the guests whose configuration has the name of *volume* in any section, also as a base or in a path."""
-    return _users(facts).get(disk_name(volume), ())
+    return _users(cluster).get(disk_name(volume), ())
 
 
 @cached_per_facts
-def _users(facts: Cluster) -> Mapping[str, Sequence[Guest]]:
+def _users(cluster: Cluster) -> Mapping[str, Sequence[Guest]]:
     users: dict[str, list[Guest]] = {}
-    for guest in facts.guests:
+    for guest in cluster.guests:
         for name in _names_in(guest.conf) if guest.conf else ():
             users.setdefault(name, []).append(guest)
     return users
@@ -52,16 +52,16 @@ def search_command(volume: str) -> str:
     return f"grep -rF --include='*.conf' {shlex.quote(disk_name(volume))} /etc/pve/nodes"
 
 
-def configs_are_complete(facts: Cluster, *, node: str) -> Verdict:
+def configs_are_complete(cluster: Cluster, *, node: str) -> Verdict:
     """Check that the configuration of every guest was read, that all copies agree, and that *node* is up to date."""
-    if reason := _why_configs_incomplete(facts):
+    if reason := _why_configs_incomplete(cluster):
         return unmet(reason)
-    return is_pmxcfs_writable(facts, node=node)
+    return is_pmxcfs_writable(cluster, node=node)
 
 
 @cached_per_facts
-def _why_configs_incomplete(facts: Cluster) -> str:
-    inventory = facts.guest_inventory
+def _why_configs_incomplete(cluster: Cluster) -> str:
+    inventory = cluster.guest_inventory
     if not inventory.known:
         return "the guests could not be listed"
     if unread := next((guest for guest in inventory.guests if guest.conf is None), None):
@@ -81,29 +81,29 @@ def guests_are_idle(guests: Iterable[Guest]) -> Verdict:
     return MET
 
 
-def volume_is_unreferenced(facts: Cluster, *, node: str, volume: str) -> Verdict:
+def volume_is_unreferenced(cluster: Cluster, *, node: str, volume: str) -> Verdict:
     """Check that no guest configuration has the name of *volume*, on any storage."""
-    if users := users_of(facts, volume):
+    if users := users_of(cluster, volume):
         return unmet(f"the configuration of guest {users[0].vmid} refers to {disk_name(volume)}")
-    return configs_are_complete(facts, node=node)
+    return configs_are_complete(cluster, node=node)
 
 
-def snapshot_is_unreferenced(facts: Cluster, *, node: str, volume: str, name: str) -> Verdict:
+def snapshot_is_unreferenced(cluster: Cluster, *, node: str, volume: str, name: str) -> Verdict:
     """Check that no guest that uses *volume* has the snapshot *name*, or a task that may be using it."""
-    for user in users_of(facts, volume):
+    for user in users_of(cluster, volume):
         if user.conf and any(snapshot.name == name for snapshot in user.conf.snapshots):
             return unmet(f"guest {user.vmid} has a snapshot named {name}")
-    return _users_are_known_and_idle(facts, node, volume)
+    return _users_are_known_and_idle(cluster, node, volume)
 
 
-def volume_is_stale_copy(facts: Cluster, *, node: str, volume: str) -> Verdict:
+def volume_is_stale_copy(cluster: Cluster, *, node: str, volume: str) -> Verdict:
     """Check that every guest that uses the local *volume* is on another node, and is not being migrated."""
-    for user in users_of(facts, volume):
+    for user in users_of(cluster, volume):
         if user.node == node:
             return unmet(f"guest {user.vmid} on {node} uses {disk_name(volume)}")
-    return _users_are_known_and_idle(facts, node, volume)
+    return _users_are_known_and_idle(cluster, node, volume)
 
 
-def _users_are_known_and_idle(facts: Cluster, node: str, volume: str) -> Verdict:
-    idle = guests_are_idle(users_of(facts, volume))
-    return configs_are_complete(facts, node=node) if idle.met else idle
+def _users_are_known_and_idle(cluster: Cluster, node: str, volume: str) -> Verdict:
+    idle = guests_are_idle(users_of(cluster, volume))
+    return configs_are_complete(cluster, node=node) if idle.met else idle

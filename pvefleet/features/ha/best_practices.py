@@ -68,40 +68,42 @@ class _StartedResource:
         return *self.needs.node_bound, *unreplicated, *self.needs.devices
 
 
-def best_practice_findings(facts: Cluster, members: Membership, *, reported: Collection[int] = ()) -> Iterator[Finding]:
+def best_practice_findings(
+    cluster: Cluster, members: Membership, *, reported: Collection[int] = ()
+) -> Iterator[Finding]:
     """Yield findings for anything that would prevent a recovery after a node failure.
 
     Requires HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM; data that was not read is not judged. Guests are
     checked only if HA keeps them running. *reported* contains the IDs of guests that the caller has already reported
     as unable to leave their node.
     """
-    ha = facts.ha
+    ha = cluster.ha
     yield from watchdog_findings(ha)
-    protected = tuple(_started_resources(facts, ha))
+    protected = tuple(_started_resources(cluster, ha))
     if protected:
-        yield from _memory_findings(facts, members, ha, protected)
+        yield from _memory_findings(cluster, members, ha, protected)
         yield from _pinned_guest_findings(
-            facts, [resource for resource in protected if resource.guest.vmid not in reported]
+            cluster, [resource for resource in protected if resource.guest.vmid not in reported]
         )
-        yield from _storage_findings(facts, protected)
-        yield from _mapping_findings(facts, protected)
-        yield from _other_requirement_findings(facts, protected)
-        for node in facts.responding_nodes:
+        yield from _storage_findings(cluster, protected)
+        yield from _mapping_findings(cluster, protected)
+        yield from _other_requirement_findings(cluster, protected)
+        for node in cluster.responding_nodes:
             if node.has(ROOM):
                 yield from unread_source_findings(node, (node.hardware, node.storage_states, node[ROOM].mappings))
 
 
-def _started_resources(facts: Cluster, ha: HaModel) -> Iterator[_StartedResource]:
-    storages = facts.storages.or_none
+def _started_resources(cluster: Cluster, ha: HaModel) -> Iterator[_StartedResource]:
+    storages = cluster.storages.or_none
     if not ha.resources.or_none or storages is None:
         return
     nodes = frozenset(node for node in ha.nodes if ha.node_states.get(node) != "gone")
     allowed = allowed_nodes_by_sid(ha)
     replica_nodes: dict[int, set[str]] = defaultdict(set)
-    for job in facts.replication.jobs:
+    for job in cluster.replication.jobs:
         if job.remove_job is None:
             replica_nodes[job.guest].add(job.target)
-    for guest in facts.guests:
+    for guest in cluster.guests:
         sid = sid_of(guest)
         resource = ha.resources.value.get(sid)
         if resource is None or resource.state not in _STARTED_STATES or guest.conf is None or guest.outside:
@@ -112,17 +114,17 @@ def _started_resources(facts: Cluster, ha: HaModel) -> Iterator[_StartedResource
 
 
 def _memory_findings(
-    facts: Cluster, members: Membership, ha: HaModel, protected: Sequence[_StartedResource]
+    cluster: Cluster, members: Membership, ha: HaModel, protected: Sequence[_StartedResource]
 ) -> Iterator[Finding]:
     """Yield a finding for each node that lacks the memory for what HA would recover there, as ``ha.what-if`` does.
 
     The check is skipped if a node is offline or in maintenance, or if HA is disarmed. These have their own findings.
     """
     all_online = all(lrm.member and ha.node_states.get(lrm.name, "online") == "online" for lrm in ha.lrms)
-    free = {node.name: node.hardware.value.free for node in facts.responding_nodes if node.hardware.or_none}
+    free = {node.name: node.hardware.value.free for node in cluster.responding_nodes if node.hardware.or_none}
     if not all_online or not free or (ha.manager and ha.manager.disarm):
         return
-    nodes, quorum = ha.available_nodes.or_else(frozenset()), quorum_row(facts, members)
+    nodes, quorum = ha.available_nodes.or_else(frozenset()), quorum_row(cluster, members)
     votes = {peer.name: peer.votes for peer in members.peers}
     failing: dict[str, list[str]] = defaultdict(list)
     peak: Counter[str] = Counter()
@@ -135,7 +137,9 @@ def _memory_findings(
         )
         if displaced_memory <= min((free.get(node, 0) for node in survivors), default=0):
             continue  # Every other node has enough memory for all of these guests.
-        demand = _additional_memory(facts, estimate_placement(facts, ha, lost=frozenset({lost})).outcomes, protected)
+        demand = _additional_memory(
+            cluster, estimate_placement(cluster, ha, lost=frozenset({lost})).outcomes, protected
+        )
         for node in sorted(survivors & free.keys()):
             if demand[node] > free[node]:
                 failing[node].append(lost)
@@ -151,7 +155,7 @@ def _memory_findings(
 
 
 def _additional_memory(
-    facts: Cluster, outcomes: Mapping[str, PredictedOutcome], protected: Sequence[_StartedResource]
+    cluster: Cluster, outcomes: Mapping[str, PredictedOutcome], protected: Sequence[_StartedResource]
 ) -> Counter[str]:
     """Return the additional memory that each node would have to provide."""
     demand: Counter[str] = Counter()
@@ -159,29 +163,31 @@ def _additional_memory(
         outcome = outcomes.get(resource.sid)
         if outcome is None or not outcome.runs or outcome.target in ("", outcome.source):
             continue
-        if not check_target_fit(facts, resource.guest, outcome).obstacles:
+        if not check_target_fit(cluster, resource.guest, outcome).obstacles:
             demand[outcome.target] += guest_size(resource.guest).memory
             if resource.guest.state is GuestState.RUNNING:
                 demand[outcome.source] -= guest_size(resource.guest).memory
     return demand
 
 
-def _pinned_guest_findings(facts: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
+def _pinned_guest_findings(cluster: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield a finding for the guests that can start only on their current node although their rules allow others."""
     pinned = [resource for resource in protected if resource.other_nodes and resource.blockers]
     if pinned:
-        fix, names = next(filter(None, (_fix_for_pinned_guest(facts, resource) for resource in pinned)), ((), {}))
+        fix, names = next(filter(None, (_fix_for_pinned_guest(cluster, resource) for resource in pinned)), ((), {}))
         message = f"{count(len(pinned), 'HA resource')} cannot start on another node: {_names(pinned)}"
         evidence = [
             f"{resource.sid} {resource.guest.name or ''}".rstrip() + f": {'; '.join(resource.blockers)}"
             for resource in pinned
         ]
-        subject = facts.cluster or facts.here or "cluster"
+        subject = cluster.name or cluster.here or "cluster"
         vmids = [resource.guest.vmid for resource in pinned]
         yield GUEST_BOUND_TO_ITS_NODE.finding(subject, message, _truncate(evidence), fix=fix, affected=vmids, **names)
 
 
-def _fix_for_pinned_guest(facts: Cluster, resource: _StartedResource) -> tuple[Fix, dict[str, PlaceholderValue]] | None:
+def _fix_for_pinned_guest(
+    cluster: Cluster, resource: _StartedResource
+) -> tuple[Fix, dict[str, PlaceholderValue]] | None:
     """Return a fix for one guest and the values for its placeholders, or None if no fix is known."""
     vmid, node, conf = resource.guest.vmid, resource.guest.node, resource.guest.conf
     if resource.needs.devices:
@@ -194,7 +200,7 @@ def _fix_for_pinned_guest(facts: Cluster, resource: _StartedResource) -> tuple[F
             ),
         )
         return fix, {"name": f"home-{vmid}", "guest": vmid, "node": node}
-    storages, working = facts.storages.or_else({}), _active_storages(facts)
+    storages, working = cluster.storages.or_else({}), _active_storages(cluster)
     disks = list(local_disks(conf, storages)) if conf else []
     if not resource.needs.node_bound:
         used = {disk.name.partition(":")[0] for disk in disks}
@@ -222,21 +228,21 @@ def _fix_for_pinned_guest(facts: Cluster, resource: _StartedResource) -> tuple[F
         return None
     move = ("qm", "disk", "move") if is_vm else ("pct", "move-volume")
     fix = (
-        *steps_before_move(facts.replication, vmid, disk),
+        *steps_before_move(cluster.replication, vmid, disk),
         native_step("Move the disks to shared storage, on {node}", "{change}", node="{node}"),
     )
     return fix, {"node": node, "change": (*move, str(vmid), disk.key, shared_storage, "--delete", "1")}
 
 
-def _active_storages(facts: Cluster) -> Mapping[str, frozenset[str]]:
+def _active_storages(cluster: Cluster) -> Mapping[str, frozenset[str]]:
     """Return the active storages of each node that reported its storage status."""
-    return {node.name: frozenset(node.free_space.value) for node in facts.responding_nodes if node.free_space.is_read}
+    return {node.name: frozenset(node.free_space.value) for node in cluster.responding_nodes if node.free_space.is_read}
 
 
-def _storage_findings(facts: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
+def _storage_findings(cluster: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield a finding for each storage that is not enabled or not active on a node where HA may start its guests."""
-    names = facts.names
-    configured, working = facts.storages.or_else({}), _active_storages(facts)
+    names = cluster.names
+    configured, working = cluster.storages.or_else({}), _active_storages(cluster)
     for name, users in _group_by_use(protected, lambda resource: resource.needs.storages):
         storage = configured.get(name)
         if storage is None or storage.disabled:
@@ -244,7 +250,7 @@ def _storage_findings(facts: Cluster, protected: Sequence[_StartedResource]) -> 
         needed_on = frozenset(node for resource in users for node in resource.other_nodes)
         enabled_on = frozenset(names.in_inventory(node) for node in storage.nodes) or needed_on
         if left_out := needed_on - enabled_on:
-            nodes = [*storage.nodes, *(node.pve_name for node in facts.nodes if node.name in left_out)]
+            nodes = [*storage.nodes, *(node.pve_name for node in cluster.nodes if node.name in left_out)]
             nodes += sorted(left_out.difference(names.cluster_names))
             fix = (
                 manual_step(
@@ -279,10 +285,10 @@ def _storage_findings(facts: Cluster, protected: Sequence[_StartedResource]) -> 
             )
 
 
-def _mapping_findings(facts: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
+def _mapping_findings(cluster: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield a finding for each resource mapping that has no device on a node where HA may start its guests."""
-    names = facts.names
-    mappings = facts.device_mappings.or_else(())
+    names = cluster.names
+    mappings = cluster.device_mappings.or_else(())
     mapped_nodes = {mapping.name: frozenset(names.in_inventory(node) for node in mapping.nodes) for mapping in mappings}
     for name, users in _group_by_use(protected, lambda resource: [device.name for device in resource.needs.mapped]):
         available_on = mapped_nodes.get(name)
@@ -306,9 +312,9 @@ def _mapping_findings(facts: Cluster, protected: Sequence[_StartedResource]) -> 
             )
 
 
-def _other_requirement_findings(facts: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
+def _other_requirement_findings(cluster: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield the nodes that lack a bridge, a file, a CPU feature or the QEMU version for a guest that HA may start."""
-    nodes = {node.name: target_node(facts, node.name) for node in facts.responding_nodes if node.hardware.or_none}
+    nodes = {node.name: target_node(cluster, node.name) for node in cluster.responding_nodes if node.hardware.or_none}
     doubts: dict[int, list[Doubt]] = defaultdict(list)
     unfit: dict[str, dict[str, str]] = defaultdict(dict)
     for guest in protected:

@@ -27,17 +27,17 @@ from pvefleet.model.nodes.write_failures import write_failure_findings
 from pvefleet.model.quorum.state import corosync_findings, quorum_findings, quorum_row
 
 
-def ha_report(facts: Cluster) -> HaReport:
+def ha_report(cluster: Cluster) -> HaReport:
     """Return the report of ``ha.status``. Requires the HA section, and HA_HISTORY for the last failover."""
-    members = facts.membership
-    view = facts.ha
+    members = cluster.membership
+    view = cluster.ha
     judged = evaluate_rules(view)
-    services = service_rows(facts, view, judged)
-    findings = [*_underlying_findings(facts, members), *_all_ha_findings(facts, members, view, judged, services)]
-    last, journal_nodes = _last_failover(facts, view)
+    services = service_rows(cluster, view, judged)
+    findings = [*_underlying_findings(cluster, members), *_all_ha_findings(cluster, members, view, judged, services)]
+    last, journal_nodes = _last_failover(cluster, view)
     return HaReport(
-        **common_fields(facts, findings),
-        quorum=quorum_row(facts, members),
+        **common_fields(cluster, findings),
+        quorum=quorum_row(cluster, members),
         summary=summarize_ha(view, services),
         manager=manager_row(view),
         last_failover=last,
@@ -49,33 +49,33 @@ def ha_report(facts: Cluster) -> HaReport:
     )
 
 
-def ha_rules_report(facts: Cluster) -> HaRulesReport:
+def ha_rules_report(cluster: Cluster) -> HaRulesReport:
     """Return the report of ``ha.rules``."""
-    members = facts.membership
-    view = facts.ha
+    members = cluster.membership
+    view = cluster.ha
     judged = evaluate_rules(view)
     rules = [evaluation for evaluation in judged if evaluation.constraint.kind is not RuleKind.GROUP]
-    services = service_rows(facts, view, rules)
-    findings = [*_underlying_findings(facts, members), *_rule_and_file_findings(facts, members, view, rules)]
+    services = service_rows(cluster, view, rules)
+    findings = [*_underlying_findings(cluster, members), *_rule_and_file_findings(cluster, members, view, rules)]
     return HaRulesReport(
-        **common_fields(facts, findings),
+        **common_fields(cluster, findings),
         seen_by=view.source_node,
         rules=rule_rows(judged),
         services=tuple(row for row in services if row.placements),
     )
 
 
-def ha_groups_report(facts: Cluster) -> HaGroupsReport:
+def ha_groups_report(cluster: Cluster) -> HaGroupsReport:
     """Return the report of ``ha.groups``."""
-    members = facts.membership
-    view = facts.ha
+    members = cluster.membership
+    view = cluster.ha
     judged = evaluate_rules(view)
     groups = [evaluation for evaluation in judged if evaluation.constraint.kind is RuleKind.GROUP]
-    services = service_rows(facts, view, groups)
-    findings = [*_underlying_findings(facts, members), *_rule_and_file_findings(facts, members, view, groups)]
+    services = service_rows(cluster, view, groups)
+    findings = [*_underlying_findings(cluster, members), *_rule_and_file_findings(cluster, members, view, groups)]
     supports_rules = view.all_support_rules
     return HaGroupsReport(
-        **common_fields(facts, findings),
+        **common_fields(cluster, findings),
         seen_by=view.source_node,
         migrated=None
         if not view.groups.is_read or supports_rules is None
@@ -85,65 +85,65 @@ def ha_groups_report(facts: Cluster) -> HaGroupsReport:
     )
 
 
-def ha_summary(facts: Cluster) -> HaSummary:
+def ha_summary(cluster: Cluster) -> HaSummary:
     """Return the one-line summary of HA for a cluster-wide report."""
-    view = facts.ha
-    return summarize_ha(view, service_rows(facts, view, evaluate_rules(view)))
+    view = cluster.ha
+    return summarize_ha(view, service_rows(cluster, view, evaluate_rules(view)))
 
 
-def ha_findings(facts: Cluster, members: Membership) -> tuple[Finding, ...]:
+def ha_findings(cluster: Cluster, members: Membership) -> tuple[Finding, ...]:
     """Return only the findings about HA, for a report that already has those about nodes, quorum and pmxcfs."""
-    view = facts.ha
+    view = cluster.ha
     judged = evaluate_rules(view)
-    return sort_by_severity(_all_ha_findings(facts, members, view, judged, service_rows(facts, view, judged)))
+    return sort_by_severity(_all_ha_findings(cluster, members, view, judged, service_rows(cluster, view, judged)))
 
 
 def _all_ha_findings(
-    facts: Cluster,
+    cluster: Cluster,
     members: Membership,
     view: HaModel,
     evaluations: tuple[RuleEvaluation, ...],
     services: tuple[HaServiceRow, ...],
 ) -> list[Finding]:
-    subject = facts.cluster or facts.here or "cluster"
+    subject = cluster.name or cluster.here or "cluster"
     return [
-        *manager_findings(facts, view, subject),
-        *lrm_findings(facts, view),
+        *manager_findings(cluster, view, subject),
+        *lrm_findings(cluster, view),
         *resource_findings(view, evaluations, services, subject),
-        *migration_loop_findings(facts, view),
-        *_rule_and_file_findings(facts, members, view, evaluations),
+        *migration_loop_findings(cluster, view),
+        *_rule_and_file_findings(cluster, members, view, evaluations),
     ]
 
 
 def _rule_and_file_findings(
-    facts: Cluster, members: Membership, view: HaModel, evaluations: Sequence[RuleEvaluation]
+    cluster: Cluster, members: Membership, view: HaModel, evaluations: Sequence[RuleEvaluation]
 ) -> list[Finding]:
     return [
         *rule_findings(view, evaluations, members),
-        *suspended_rule_findings(facts, view),
-        *group_findings(view, facts.cluster or facts.here or "cluster"),
-        *ha_file_findings(facts, view),
-        *ha_source_findings(facts, view),
+        *suspended_rule_findings(cluster, view),
+        *group_findings(view, cluster.name or cluster.here or "cluster"),
+        *ha_file_findings(cluster, view),
+        *ha_source_findings(cluster, view),
     ]
 
 
-def _underlying_findings(facts: Cluster, members: Membership) -> list[Finding]:
+def _underlying_findings(cluster: Cluster, members: Membership) -> list[Finding]:
     """Return the findings about what HA depends on: quorum, unreachable nodes, corosync, pmxcfs, clocks, versions."""
     return [
-        *quorum_findings(facts, members),
-        *unreachable_node_findings(facts, members),
-        *corosync_findings(facts),
-        *node_findings(facts),
-        *write_failure_findings(facts),
+        *quorum_findings(cluster, members),
+        *unreachable_node_findings(cluster, members),
+        *corosync_findings(cluster),
+        *node_findings(cluster),
+        *write_failure_findings(cluster),
     ]
 
 
-def _last_failover(facts: Cluster, view: HaModel) -> tuple[FailoverRow | None, tuple[str, ...]]:
+def _last_failover(cluster: Cluster, view: HaModel) -> tuple[FailoverRow | None, tuple[str, ...]]:
     """Return the last failover in any node's journal, and the nodes that were searched. The master can change."""
-    names = facts.names
+    names = cluster.names
     failovers_by_node = {
         node.name: failovers.value
-        for node in facts.responding_nodes
+        for node in cluster.responding_nodes
         if (failovers := node[HA].failovers) and failovers.is_read
     }
     # The CRM logs a recovery before the attempt, which fails for a blocking resource.

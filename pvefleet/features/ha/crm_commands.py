@@ -25,12 +25,12 @@ def crm_move_command(through: str, verb: str, sid: str, pve_name: str) -> Comman
     return Command(through, argv, 2.0 * _ATTEMPTS * _ACCEPT_SECONDS, note=note, may_refuse=True)
 
 
-def crm_accepts_commands(facts: Cluster) -> Verdict:
+def crm_accepts_commands(cluster: Cluster) -> Verdict:
     """Check that the CRM processes commands: HA is not disarmed, and a master is active if there are HA resources.
 
     A disarmed CRM drops commands. Without HA resources there is no active master, and the first command activates one.
     """
-    view = facts.ha
+    view = cluster.ha
     if view.manager is None:
         return unmet("the CRM status (manager_status) could not be read")
     if view.manager.disarm:
@@ -45,9 +45,9 @@ def crm_accepts_commands(facts: Cluster) -> Verdict:
     )
 
 
-def resource_accepts_commands(facts: Cluster, *, sid: str) -> Verdict:
+def resource_accepts_commands(cluster: Cluster, *, sid: str) -> Verdict:
     """Check that the resource is in its requested state, ``started`` or ``stopped``, in which HA accepts commands."""
-    view = facts.ha
+    view = cluster.ha
     service, wanted = view.services.get(sid), _target_state(view, sid)
     if service is None:
         return unmet(f"the CRM does not manage {sid}")
@@ -63,9 +63,9 @@ def _target_state(view: HaModel, sid: str) -> str:
     return "stopped" if resource and resource.state in ("stopped", "disabled") else "started"
 
 
-def is_resource_on_node(facts: Cluster, *, sid: str, node: str) -> Verdict:
+def is_resource_on_node(cluster: Cluster, *, sid: str, node: str) -> Verdict:
     """Check that HA has moved the resource to *node*. If the resource is back on its old node, the move has failed."""
-    view = facts.ha
+    view = cluster.ha
     service = view.services.get(sid)
     if service is None:
         return unmet(f"the CRM does not manage {sid}")

@@ -94,18 +94,20 @@ class DisarmHa(_SwitchHa):
     def nothing_to_do_reason(self) -> str:
         return "HA is already disarmed or has no resources"
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         """Record the current state of HA, and whether it must be disarmed by stopping its services."""
-        view = _require_ha_model(facts)
-        offline = offline_and_unreachable(facts)
-        disarmed = is_natively_disarmed(view) or systemd_services.are_ha_services_stopped(facts, offline=offline).met
+        view = _require_ha_model(cluster)
+        offline = offline_and_unreachable(cluster)
+        disarmed = is_natively_disarmed(view) or systemd_services.are_ha_services_stopped(cluster, offline=offline).met
         services = (
-            () if disarmed or systemd_services.all_support_disarm(facts) else systemd_services.service_stop_order(facts)
+            ()
+            if disarmed or systemd_services.all_support_disarm(cluster)
+            else systemd_services.service_stop_order(cluster)
         )
-        through = ha_manager_node(facts, view)
+        through = ha_manager_node(cluster, view)
         return Premise(through, view.has_resources, disarmed, service_nodes=services, offline=offline)
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         """State that the guests lose their HA protection."""
         return ("no downtime; HA does not restart or recover any guest until it is armed again",)
 
@@ -178,35 +180,35 @@ class ArmHa(_SwitchHa):
     def nothing_to_do_reason(self) -> str:
         return "HA is already armed"
 
-    def further_reads(self, facts: Cluster) -> Reads:
-        return start_checks.READS | standby.READS if _arming_starts_guests(facts) else frozenset()
+    def further_reads(self, cluster: Cluster) -> Reads:
+        return start_checks.READS | standby.READS if _arming_starts_guests(cluster) else frozenset()
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield what forbids the start of an HA guest: an instance on a standby, or unexplained data."""
-        if _arming_starts_guests(facts):
-            vmids = started_by_armed_ha(facts)
-            yield from standby.start_findings(facts, vmids)
-            yield from start_checks.data_findings(facts, vmids)
+        if _arming_starts_guests(cluster):
+            vmids = started_by_armed_ha(cluster)
+            yield from standby.start_findings(cluster, vmids)
+            yield from start_checks.data_findings(cluster, vmids)
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         """Record how HA was disarmed: by the CRM command, or by stopping its services on at least some nodes."""
-        view = _require_ha_model(facts)
+        view = _require_ha_model(cluster)
         natively_disarmed = is_natively_disarmed(view)
-        services_stopped = _are_services_stopped(facts, view)
-        services = systemd_services.service_stop_order(facts) if services_stopped and not natively_disarmed else ()
-        kept = keep_in_place.guests_to_keep(facts) if natively_disarmed or services else ()
+        services_stopped = _are_services_stopped(cluster, view)
+        services = systemd_services.service_stop_order(cluster) if services_stopped and not natively_disarmed else ()
+        kept = keep_in_place.guests_to_keep(cluster) if natively_disarmed or services else ()
         ignored = keep_in_place.ignored_sids(kept)
         queue = view.files.commands.or_none if services and view.files else None
         return Premise(
-            ha_manager_node(facts, view),
+            ha_manager_node(cluster, view),
             view.has_resources,
             disarmed=natively_disarmed or bool(services),
-            frozen=disarm_steps.frozen_on_offline_nodes(facts, view),
+            frozen=disarm_steps.frozen_on_offline_nodes(cluster, view),
             service_nodes=services,
             waiting=queue.lines if queue else (),
-            promises=tuple(promise for promise in _pending_changes(facts, view) if promise.sid not in ignored),
+            promises=tuple(promise for promise in _pending_changes(cluster, view) if promise.sid not in ignored),
             kept=kept,
-            stay_stopped=keep_stopped.ignored_resources_that_would_start(facts),
+            stay_stopped=keep_stopped.ignored_resources_that_would_start(cluster),
         )
 
     @property
@@ -217,7 +219,7 @@ class ArmHa(_SwitchHa):
         """Return the text that the operator must type to confirm that the nodes are off."""
         return Confirmation(self.special_hosts.off_confirmation)
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         """Name the guests that HA starts or shuts down as soon as it is armed, and those that it must not move."""
         lines = impact.state_change_impact(
             starting=[promise.sid for promise in premise.promises if promise.running],
@@ -253,23 +255,23 @@ class ArmHa(_SwitchHa):
             yield Lane((*keep, *arming, *guest_state.verification_step(premise.promises)))
 
 
-def _are_services_stopped(facts: Cluster, view: HaModel) -> bool:
-    return bool(systemd_services.nodes_with_stopped_lrm(facts, view)) or saved_states.has_saved_states(view)
+def _are_services_stopped(cluster: Cluster, view: HaModel) -> bool:
+    return bool(systemd_services.nodes_with_stopped_lrm(cluster, view)) or saved_states.has_saved_states(view)
 
 
-def _arming_starts_guests(facts: Cluster) -> bool:
+def _arming_starts_guests(cluster: Cluster) -> bool:
     """Return whether HA is disarmed, and would start a guest that is not known to be running."""
-    view = facts.ha
-    if not (is_natively_disarmed(view) or _are_services_stopped(facts, view)):
+    view = cluster.ha
+    if not (is_natively_disarmed(view) or _are_services_stopped(cluster, view)):
         return False
-    vmids = started_by_armed_ha(facts)
-    guests = (guest for guest in facts.guests if guest.vmid in vmids)
-    return not all(facts.is_running(guest.vmid, on=guest.node).is_yes for guest in guests)
+    vmids = started_by_armed_ha(cluster)
+    guests = (guest for guest in cluster.guests if guest.vmid in vmids)
+    return not all(cluster.is_running(guest.vmid, on=guest.node).is_yes for guest in guests)
 
 
-def _pending_changes(facts: Cluster, view: HaModel) -> Iterator[GuestPromise]:
+def _pending_changes(cluster: Cluster, view: HaModel) -> Iterator[GuestPromise]:
     """Yield the requested state of each HA resource that is known to differ from it. HA skips resources in error."""
-    for present in guest_state.promise_unchanged(facts.guests):
+    for present in guest_state.promise_unchanged(cluster.guests):
         resource, service = view.resources.value.get(present.sid), view.services.get(present.sid)
         if resource is None or resource.state == IGNORED or (service and service.state == "error"):
             continue
@@ -277,8 +279,8 @@ def _pending_changes(facts: Cluster, view: HaModel) -> Iterator[GuestPromise]:
             yield replace(present, running=not present.running)
 
 
-def _require_ha_model(facts: Cluster) -> HaModel:
-    view = facts.ha
+def _require_ha_model(cluster: Cluster) -> HaModel:
+    view = cluster.ha
     if view.files is None:
         raise Refused("the HA configuration (/etc/pve/ha) could not be read on any node")
     return view

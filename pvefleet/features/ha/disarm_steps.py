@@ -40,16 +40,16 @@ _GATE_TIMEOUT = 30.0
 _COMMAND_TIMEOUT = 15.0
 
 
-def must_disarm_ha(facts: Cluster) -> bool:
+def must_disarm_ha(cluster: Cluster) -> bool:
     """Return whether HA must be disarmed: it is not disarmed yet, and some watchdog is armed or unknown."""
-    return not cluster_health.is_ha_disarmed(facts).met and bool(cluster_health.armed_nodes(facts))
+    return not cluster_health.is_ha_disarmed(cluster).met and bool(cluster_health.armed_nodes(cluster))
 
 
-def disarm_findings(facts: Cluster) -> Iterator[Finding]:
+def disarm_findings(cluster: Cluster) -> Iterator[Finding]:
     """If HA must be disarmed, yield a finding for each node whose CRM cannot do that. Any node may become master."""
-    if not must_disarm_ha(facts):
+    if not must_disarm_ha(cluster):
         return
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         version = node.version.value.version if node.version.or_none else ""
         if version and lacks_disarm_command(version):
             message = f"{node.name} runs Proxmox VE {version}, whose CRM does not support the disarm-ha command"
@@ -163,21 +163,21 @@ def armed_model(ha: HaModel, left_ignored: Sequence[str] = ()) -> HaModel:
     return with_resources(ha, (ResourceUpdate(sid, "started") for sid in ignored if sid not in left_ignored))
 
 
-def _with_ha_armed(_facts: Cluster, ha: HaModel, *, left_ignored: Sequence[str]) -> HaModel:
+def _with_ha_armed(_cluster: Cluster, ha: HaModel, *, left_ignored: Sequence[str]) -> HaModel:
     return armed_model(ha, left_ignored)
 
 
-def is_safe_to_arm(facts: Cluster) -> Verdict:
+def is_safe_to_arm(cluster: Cluster) -> Verdict:
     """Check that HA can be armed safely: there is one quorate partition, and every node is in it or confirmed down.
 
     If a node were only isolated, HA would start its guests a second time. Nodes that are confirmed down are ignored;
     all other nodes must be connected to each other on every link.
     """
-    offline = expected.offline_nodes(facts)
-    members = facts.membership
+    offline = expected.offline_nodes(cluster)
+    members = cluster.membership
     if members.main is None:
         return unmet("the corosync membership could not be read on any node")
-    for node in facts.nodes:
+    for node in cluster.nodes:
         if node.name in offline:
             continue
         if not node.responded:
@@ -189,58 +189,61 @@ def is_safe_to_arm(facts: Cluster) -> Verdict:
             return unmet(f"{node.name} reports a different corosync membership than the other nodes")
         if not status.quorate:
             return unmet(f"{node.name} is not quorate")
-    if len({node.quorum.value.ring_id for node in facts.nodes if node.name not in offline and node.quorum.or_none}) > 1:
+    if (
+        len({node.quorum.value.ring_id for node in cluster.nodes if node.name not in offline and node.quorum.or_none})
+        > 1
+    ):
         return unmet("the nodes report different corosync ring IDs")
-    confirmed_down = expected.are_confirmed_down(facts, names=offline)
+    confirmed_down = expected.are_confirmed_down(cluster, names=offline)
     if not confirmed_down.met:
         return confirmed_down
-    rows = (row for row in link_rows(facts, members) if not {row.source, row.target} & set(offline))
+    rows = (row for row in link_rows(cluster, members) if not {row.source, row.target} & set(offline))
     return cluster_health.are_links_connected(rows)
 
 
-def no_resource_in_transition(facts: Cluster) -> Verdict:
+def no_resource_in_transition(cluster: Cluster) -> Verdict:
     """Check that no HA resource is migrating, being relocated, waiting for fencing or being recovered."""
-    services = facts.ha.services.values()
+    services = cluster.ha.services.values()
     moving = next((service for service in services if service.state in _TRANSITION_STATES), None)
     return unmet(f"HA resource {moving.sid} is still in state {moving.state}") if moving else MET
 
 
-def are_other_nodes_members(facts: Cluster, *, offline: Sequence[str]) -> Verdict:
+def are_other_nodes_members(cluster: Cluster, *, offline: Sequence[str]) -> Verdict:
     """Check that the nodes in *offline* are still offline, and that all others respond and form a quorate partition."""
-    still_offline = cluster_health.offline_and_unreachable(facts)
+    still_offline = cluster_health.offline_and_unreachable(cluster)
     if returned := [name for name in offline if name not in still_offline]:
         return unmet(f"{returned[0]} is no longer offline")
-    members = facts.membership
+    members = cluster.membership
     quorate = members.main.viewers if members.main and members.main.quorate else ()
     apart = next((peer.name for peer in members.peers if peer.name not in (*offline, *quorate)), "")
     return unmet(f"{apart} is unreachable or not in the quorate partition") if apart else MET
 
 
-def no_resource_must_move(facts: Cluster, *, offline: Sequence[str]) -> Verdict:
+def no_resource_must_move(cluster: Cluster, *, offline: Sequence[str]) -> Verdict:
     """Check that no HA resource is in transition, or still has to leave a node that is offline or in maintenance."""
-    view = facts.ha
+    view = cluster.ha
     for service in view.services.values():
         if service.state == "started" and service.node in offline:
             return unmet(f"HA has not recovered {service.sid} from offline node {service.node} yet")
         if service.state == "started" and view.node_states.get(service.node) == "maintenance":
             return unmet(f"HA resource {service.sid} has not left {service.node}, which is in maintenance mode")
-    return no_resource_in_transition(facts)
+    return no_resource_in_transition(cluster)
 
 
-def is_ha_armed(facts: Cluster) -> Verdict:
+def is_ha_armed(cluster: Cluster) -> Verdict:
     """Check that the manager status no longer marks HA as disarmed."""
-    view = facts.ha
+    view = cluster.ha
     if view.manager is None:
         return unmet("the CRM status (manager_status) could not be read")
     return unmet(f"HA is {view.manager.disarm.state}") if view.manager.disarm else MET
 
 
-def are_lrms_reporting(facts: Cluster) -> Verdict:
+def are_lrms_reporting(cluster: Cluster) -> Verdict:
     """Check that HA has settled or, if nodes are offline, that the CRM and all online nodes' LRMs are reporting."""
-    offline = expected.offline_nodes(facts)
+    offline = expected.offline_nodes(cluster)
     if not offline:
-        return cluster_health.is_ha_settled(facts)
-    view = facts.ha
+        return cluster_health.is_ha_settled(cluster)
+    view = cluster.ha
     if view.has_resources and not view.has_active_master:
         return unmet("no CRM master is active")
     unresponsive = next((lrm.name for lrm in view.lrms if lrm.name not in offline and not lrm.is_fresh), None)
@@ -249,14 +252,14 @@ def are_lrms_reporting(facts: Cluster) -> Verdict:
     )
 
 
-def are_resources_protected(facts: Cluster) -> Verdict:
+def are_resources_protected(cluster: Cluster) -> Verdict:
     """Check that no resource is still frozen, and that no node with started resources reports a released watchdog.
 
     A resource stays frozen while its node is offline or in maintenance mode. That is accepted for an offline node, and
     for a guest that need not run.
     """
-    view = facts.ha
-    on_offline_nodes = frozen_on_offline_nodes(facts, view)
+    view = cluster.ha
+    on_offline_nodes = frozen_on_offline_nodes(cluster, view)
     in_maintenance = {lrm.name for lrm in view.lrms if lrm.status and lrm.status.mode == "maintenance"}
     for sid, service in view.services.items():
         if service.state != "freeze" or sid in on_offline_nodes:
@@ -267,13 +270,15 @@ def are_resources_protected(facts: Cluster) -> Verdict:
         if resource is not None and resource.state not in ("stopped", "disabled"):
             return unmet(f"HA resource {sid} stays frozen while {service.node} is in maintenance mode")
     active_nodes = {service.node for service in view.services.values() if service.state == "started"}
-    unarmed = next((name for name in cluster_health.nodes_with_released_watchdog(facts) if name in active_nodes), None)
+    unarmed = next(
+        (name for name in cluster_health.nodes_with_released_watchdog(cluster) if name in active_nodes), None
+    )
     return unmet(f"the watchdog on {unarmed} is not armed yet") if unarmed else MET
 
 
-def frozen_on_offline_nodes(facts: Cluster, view: HaModel) -> tuple[str, ...]:
+def frozen_on_offline_nodes(cluster: Cluster, view: HaModel) -> tuple[str, ...]:
     """Return the frozen resources on offline nodes. HA does not recover them, whether it is armed or not."""
-    offline = expected.offline_nodes(facts)
+    offline = expected.offline_nodes(cluster)
     return tuple(
         service.sid for service in view.services.values() if service.state == "freeze" and service.node in offline
     )

@@ -39,23 +39,23 @@ class Estimate:
 
 
 def estimate_placement(
-    facts: Cluster, view: HaModel, *, lost: frozenset[str] = frozenset(), drained: frozenset[str] = frozenset()
+    cluster: Cluster, view: HaModel, *, lost: frozenset[str] = frozenset(), drained: frozenset[str] = frozenset()
 ) -> Estimate:
     """Predict the outcome of every HA resource if the nodes in *lost* fail and the nodes in *drained* are drained.
 
     Args:
-        facts: must contain HA, GUESTS and GUEST_CONFIGS, and also ROOM if the scheduler does more than count guests.
+        cluster: must contain HA, GUESTS and GUEST_CONFIGS, and also ROOM if the scheduler does more than count guests.
         view: the current HA model, or one with changed rules.
     """
     online = view.available_nodes.or_else(frozenset()) - lost - drained
     in_maintenance = frozenset(node for node, state in view.node_states.items() if state == "maintenance")
     scheduler = view.files.options.scheduling if view.files else BASIC
-    node_sizes = _node_sizes(facts, online) if scheduler == STATIC else None
-    guests = {sid_of(guest): guest for guest in facts.guests}
+    node_sizes = _node_sizes(cluster, online) if scheduler == STATIC else None
+    guests = {sid_of(guest): guest for guest in cluster.guests}
     load = NodeLoads(
         online, node_sizes, {sid: guest_size(guest) for sid, guest in guests.items()} if node_sizes else None
     )
-    if _counts_non_ha_guests(facts, view):
+    if _counts_non_ha_guests(cluster, view):
         for sid, guest in guests.items():
             if guest.state is GuestState.RUNNING and sid not in view.services:
                 load.place(sid, guest.node)
@@ -63,9 +63,9 @@ def estimate_placement(
     return Estimate(outcomes, STATIC if node_sizes else BASIC, scheduler)
 
 
-def _node_sizes(facts: Cluster, online: frozenset[str]) -> Mapping[str, Capacity] | None:
+def _node_sizes(cluster: Cluster, online: frozenset[str]) -> Mapping[str, Capacity] | None:
     """Return the size of each of these nodes, or None if one is unknown. The CRM compares all nodes or none by size."""
-    hardware = {node.name: node.hardware.or_none for node in facts.responding_nodes if node.has(ROOM)}
+    hardware = {node.name: node.hardware.or_none for node in cluster.responding_nodes if node.has(ROOM)}
     sizes = {
         name: Capacity(node_hardware.cpus, node_hardware.memory)
         for name, node_hardware in hardware.items()
@@ -93,19 +93,19 @@ def _number(text: str | None) -> float:
         return 0.0
 
 
-def _counts_non_ha_guests(facts: Cluster, view: HaModel) -> bool:
+def _counts_non_ha_guests(cluster: Cluster, view: HaModel) -> bool:
     manager = view.manager.master_node if view.manager else None
     return any(
-        pve_release(node) >= CRM_COUNTS_ALL_GUESTS_SINCE for node in facts.responding_nodes if node.name == manager
+        pve_release(node) >= CRM_COUNTS_ALL_GUESTS_SINCE for node in cluster.responding_nodes if node.name == manager
     )
 
 
-def check_target_fit(facts: Cluster, guest: Guest, outcome: PredictedOutcome) -> Fit:
+def check_target_fit(cluster: Cluster, guest: Guest, outcome: PredictedOutcome) -> Fit:
     """Check that the guest can move to and run on the node that HA chooses. HA itself does not check that."""
     if outcome.kind is OutcomeKind.RECOVERED:
-        return can_recover(facts, guest, outcome.target, starts=outcome.runs)
+        return can_recover(cluster, guest, outcome.target, starts=outcome.runs)
     if outcome.kind is OutcomeKind.MOVES and outcome.target != guest.node:
-        return can_migrate(facts, guest, outcome.target, by_ha=True, runs=outcome.runs)
+        return can_migrate(cluster, guest, outcome.target, by_ha=True, runs=outcome.runs)
     return Fit()
 
 
@@ -118,11 +118,11 @@ def outcome_of_failed_move(guest: Guest, outcome: PredictedOutcome, fit: Fit) ->
     return replace(outcome, kind=OutcomeKind.STUCK, target=outcome.source, runs=keeps_running, reason=reason)
 
 
-def predicted_moves(facts: Cluster, before: HaModel, after: HaModel) -> tuple[GuestMove, ...]:
+def predicted_moves(cluster: Cluster, before: HaModel, after: HaModel) -> tuple[GuestMove, ...]:
     """Return the guests that HA would move, or fail to move, if its rules changed from *before* to *after*."""
     guest_moves = []
-    for guest, planned, estimated in _changed_outcomes(facts, before, after):
-        fit = check_target_fit(facts, guest, planned)
+    for guest, planned, estimated in _changed_outcomes(cluster, before, after):
+        fit = check_target_fit(cluster, guest, planned)
         outcome = outcome_of_failed_move(guest, planned, fit) if fit.obstacles else planned
         guest_moves.append(
             GuestMove(
@@ -140,11 +140,11 @@ def predicted_moves(facts: Cluster, before: HaModel, after: HaModel) -> tuple[Gu
     return tuple(sorted(guest_moves, key=lambda move: move.guest))
 
 
-def move_findings(facts: Cluster, before: HaModel, after: HaModel) -> Iterator[Finding]:
+def move_findings(cluster: Cluster, before: HaModel, after: HaModel) -> Iterator[Finding]:
     """Yield findings for the moves after a change of rules or groups that would fail or could not be checked."""
     doubts = {}
-    for guest, outcome, _ in _changed_outcomes(facts, before, after):
-        fit = check_target_fit(facts, guest, outcome)
+    for guest, outcome, _ in _changed_outcomes(cluster, before, after):
+        fit = check_target_fit(cluster, guest, outcome)
         if fit.obstacles:
             message = f"HA would try to move {sid_of(guest)} to {outcome.target}, which fails: {fit.why}"
             yield RULE_MOVES_GUEST_TO_UNFIT_NODE.finding(
@@ -156,13 +156,13 @@ def move_findings(facts: Cluster, before: HaModel, after: HaModel) -> Iterator[F
 
 
 def _changed_outcomes(
-    facts: Cluster, before: HaModel, after: HaModel
+    cluster: Cluster, before: HaModel, after: HaModel
 ) -> Iterator[tuple[Guest, PredictedOutcome, Estimate]]:
     """Yield the guests that HA would move, or find no node for, because of the change."""
     if not before.has_active_master or not before.available_nodes.is_read or (before.manager and before.manager.disarm):
         return
-    current, changed = estimate_placement(facts, before), estimate_placement(facts, after)
-    guests = {sid_of(guest): guest for guest in facts.guests}
+    current, changed = estimate_placement(cluster, before), estimate_placement(cluster, after)
+    guests = {sid_of(guest): guest for guest in cluster.guests}
     for sid, outcome in changed.outcomes.items():
         if (
             sid in guests

@@ -21,12 +21,14 @@ def state_change_impact(*, starting: Sequence[str] = (), stopping: Sequence[str]
     return tuple(lines)
 
 
-def move_impact(facts: Cluster, moves: Sequence[GuestMove]) -> tuple[str, ...]:
+def move_impact(cluster: Cluster, moves: Sequence[GuestMove]) -> tuple[str, ...]:
     """Return the impact of the moves that follow a change of rules or groups."""
-    guests = facts.guests_by_vmid
+    guests = cluster.guests_by_vmid
     moving = [guests[move.guest] for move in moves if move.target and move.starts]
     targets = {move.guest: move.target for move in moves}
-    copies = {guest.vmid: estimate_copy(facts, guest, targets[guest.vmid]) for guest in moving if guest.type != "qemu"}
+    copies = {
+        guest.vmid: estimate_copy(cluster, guest, targets[guest.vmid]) for guest in moving if guest.type != "qemu"
+    }
     long = {vmid: copy for vmid, copy in copies.items() if copy.downtime is None or copy.downtime >= LONG_SECONDS}
     templates = {
         "HA live-migrates {} without downtime": [guest for guest in moving if guest.type == "qemu"],

@@ -55,21 +55,23 @@ class KeptGuest:
         return f"{self.sid} stays on its node to protect its unreplicated data on {self.data_node}: {method}"
 
 
-def guests_to_keep(facts: Cluster) -> tuple[KeptGuest, ...]:
-    """Return the resources that an armed HA may migrate over their unreplicated data. *facts* must hold READS."""
-    ha = armed_model(facts.ha)
-    endangered = _endangered(facts, ha)
+def guests_to_keep(cluster: Cluster) -> tuple[KeptGuest, ...]:
+    """Return the resources that an armed HA may migrate over their unreplicated data. The facts must hold READS."""
+    ha = armed_model(cluster.ha)
+    endangered = _endangered(cluster, ha)
     remaining = endangered
     if endangered and ha.all_support_rules:
-        remaining = _endangered(facts, with_resources(ha, (ResourceUpdate(sid, failback=False) for sid in endangered)))
+        remaining = _endangered(
+            cluster, with_resources(ha, (ResourceUpdate(sid, failback=False) for sid in endangered))
+        )
     return tuple(KeptGuest(sid, node, is_ignored=sid in remaining) for sid, node in sorted(endangered.items()))
 
 
-def _endangered(facts: Cluster, ha: HaModel) -> dict[str, str]:
+def _endangered(cluster: Cluster, ha: HaModel) -> dict[str, str]:
     """Map each resource that HA may migrate over its unreplicated data to the node that has the data."""
     sids = {resource.vmid: sid for sid, resource in ha.resources.value.items()}
     moves = sorted({(move.vmid, move.node) for move in moves_when_armed(ha)})
-    return {sids[vmid]: node for vmid, node in moves if unsalvaged.data_at_stake(facts, vmid, node)}
+    return {sids[vmid]: node for vmid, node in moves if unsalvaged.data_at_stake(cluster, vmid, node)}
 
 
 def ignored_sids(guests: Sequence[KeptGuest]) -> tuple[str, ...]:
@@ -95,9 +97,9 @@ def keep_steps(guests: Sequence[KeptGuest], *, through: str) -> Iterator[Step]:
         )
 
 
-def is_kept_in_place(facts: Cluster, *, guest: KeptGuest) -> Verdict:
+def is_kept_in_place(cluster: Cluster, *, guest: KeptGuest) -> Verdict:
     """Check that the resource has the setting that keeps it on its node, or has been removed from HA."""
-    resources = facts.ha.resources.value
+    resources = cluster.ha.resources.value
     resource = resources.get(guest.sid)
     if resource is None:
         return MET

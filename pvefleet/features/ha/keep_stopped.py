@@ -26,12 +26,12 @@ _STARTING_STATES = (STARTED, "request_start", "request_start_balance")
 _TIMEOUT = 30.0
 
 
-def ignored_resources_that_would_start(facts: Cluster) -> tuple[str, ...]:
+def ignored_resources_that_would_start(cluster: Cluster) -> tuple[str, ...]:
     """Return the ignored resources of stopped guests that the disarmed CRM still lists as started."""
-    ha = facts.ha
+    ha = cluster.ha
     if not is_natively_disarmed(ha):
         return ()
-    stopped = {guest.vmid for guest in facts.guests if guest.state is GuestState.STOPPED}
+    stopped = {guest.vmid for guest in cluster.guests if guest.state is GuestState.STOPPED}
     ignored = (
         sid for sid, resource in ha.resources.value.items() if resource.state == IGNORED and resource.vmid in stopped
     )
@@ -70,7 +70,7 @@ def _state_step(
     )
 
 
-def _have_state(facts: Cluster, *, sids: Sequence[str], state: str) -> Verdict:
-    resources = facts.ha.resources.value
+def _have_state(cluster: Cluster, *, sids: Sequence[str], state: str) -> Verdict:
+    resources = cluster.ha.resources.value
     pending = [sid for sid in sids if sid in resources and resources[sid].state != state]
     return unmet(f"the requested state of {listed(pending)} is not {state}") if pending else MET

@@ -61,14 +61,14 @@ class _ManageGroup(Procedure[Premise]):
         return ""
 
     def new_settings(
-        self, facts: Cluster, ha: HaModel, before: RuleSettings | None, members: Collection[str]
+        self, cluster: Cluster, ha: HaModel, before: RuleSettings | None, members: Collection[str]
     ) -> tuple[RuleSettings | None, Collection[str]]:
         """Return the group's new settings (None to remove it) and its members. Raise if the change is invalid."""
         raise NotImplementedError
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield findings for resources in state ``error``, groups that lose a member, and moves that would fail."""
-        ha, premise = self._change(facts)
+        ha, premise = self._change(cluster)
         for guest in premise.guests:
             service = ha.services.get(guest.sid)
             if service and service.state == "error":
@@ -78,11 +78,11 @@ class _ManageGroup(Procedure[Premise]):
             if old not in ("", self.group):
                 message = f"{guest.sid} will leave HA group {old}, because a resource can be in only one group"
                 yield RULE_LOSES_GUEST.finding(old, message)
-        yield from estimate.move_findings(facts, *self._models(facts))
+        yield from estimate.move_findings(cluster, *self._models(cluster))
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         """Record the group's current and new settings, and the resources that the change affects."""
-        return replace(self._change(facts)[1], promises=rule_steps.promises_for_moves(facts, self._moves(facts)))
+        return replace(self._change(cluster)[1], promises=rule_steps.promises_for_moves(cluster, self._moves(cluster)))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a step for the group and one for its members, ordered so that no resource refers to a missing group."""
@@ -112,35 +112,35 @@ class _ManageGroup(Procedure[Premise]):
         if steps:
             yield Lane((*steps, *guest_state.verification_step(premise.promises)))
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         """Name the guests that HA moves because of the change."""
-        return impact.move_impact(facts, self._moves(facts))
+        return impact.move_impact(cluster, self._moves(cluster))
 
-    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:  # noqa: ARG002
-        return Details(guests=self._moves(facts))
+    def plan_details(self, premise: Premise | None, cluster: Cluster) -> Details:  # noqa: ARG002
+        return Details(guests=self._moves(cluster))
 
-    def _moves(self, facts: Cluster) -> tuple[GuestMove, ...]:
+    def _moves(self, cluster: Cluster) -> tuple[GuestMove, ...]:
         """Return the guests that HA would move because of the change."""
-        return estimate.predicted_moves(facts, *self._models(facts))
+        return estimate.predicted_moves(cluster, *self._models(cluster))
 
-    def _models(self, facts: Cluster) -> tuple[HaModel, HaModel]:
+    def _models(self, cluster: Cluster) -> tuple[HaModel, HaModel]:
         """Return the HA model before and after the change."""
-        ha, premise = self._change(facts)
+        ha, premise = self._change(cluster)
         members = {guest.sid: _group_of(guest.after) for guest in premise.guests}
-        return ha, with_group(facts, ha, self.group, premise.after, members)
+        return ha, with_group(cluster, ha, self.group, premise.after, members)
 
-    def _change(self, facts: Cluster) -> tuple[HaModel, Premise]:
-        ha = facts.ha
+    def _change(self, cluster: Cluster) -> tuple[HaModel, Premise]:
+        ha = cluster.ha
         require_group_support(ha, self.group)
         before = configured_groups(ha, self.typed_comment).get(self.group)
         resources = ha.resources.value
         members = frozenset(sid for sid, resource in resources.items() if resource.group == self.group)
-        after, wanted = self.new_settings(facts, ha, before, members)
+        after, wanted = self.new_settings(cluster, ha, before, members)
         changed = sorted(members.symmetric_difference(wanted))
         guests = tuple(
             _group_change(sid, settings_of(resources[sid]), self.group if sid in wanted else "") for sid in changed
         )
-        return ha, Premise(resource_steps.ha_manager_node(facts, ha), before, after, guests)
+        return ha, Premise(resource_steps.ha_manager_node(cluster, ha), before, after, guests)
 
 
 def _group_of(settings: HaSettings | None) -> str:
@@ -175,14 +175,14 @@ class AddGroup(_WriteGroup):
         return f"create HA group {self.group}"
 
     def new_settings(
-        self, facts: Cluster, ha: HaModel, before: RuleSettings | None, members: Collection[str]
+        self, cluster: Cluster, ha: HaModel, before: RuleSettings | None, members: Collection[str]
     ) -> tuple[RuleSettings | None, Collection[str]]:
         """Return the new group. If a group of this name exists, it must have the same settings."""
-        after = requested_group(facts, self.request, None)
+        after = requested_group(cluster, self.request, None)
         if before not in (None, after):
             hint = pvefleet_step("use", TaskCall("ha.set-group", self.group), condition="to change the group")
             raise UsageError(f"HA group {self.group} already exists with different settings", hint=hint)
-        return after, requested_members(facts, ha, self.request, members)
+        return after, requested_members(cluster, ha, self.request, members)
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,10 +196,10 @@ class SetGroup(_WriteGroup):
         return f"change HA group {self.group}"
 
     def new_settings(
-        self, facts: Cluster, ha: HaModel, before: RuleSettings | None, members: Collection[str]
+        self, cluster: Cluster, ha: HaModel, before: RuleSettings | None, members: Collection[str]
     ) -> tuple[RuleSettings | None, Collection[str]]:
         _require_group_exists(self.group, ha, before)
-        return requested_group(facts, self.request, before), requested_members(facts, ha, self.request, members)
+        return requested_group(cluster, self.request, before), requested_members(cluster, ha, self.request, members)
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,7 +214,7 @@ class RemoveGroup(_ManageGroup):
 
     def new_settings(
         self,
-        facts: Cluster,  # noqa: ARG002
+        cluster: Cluster,  # noqa: ARG002
         ha: HaModel,
         before: RuleSettings | None,
         members: Collection[str],  # noqa: ARG002

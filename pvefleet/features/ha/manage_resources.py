@@ -99,32 +99,32 @@ class _ManageGuests(Procedure[Premise]):
         """Describe the change for the guests called *names*."""
         raise NotImplementedError
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield findings for resources in state ``error``, pending imports, and guests that HA would shut down."""
-        ha, changes = self._changes(facts)
-        places = pending_imports.ha_start_places(facts, resource_steps.started_vmids(changes))
-        yield from pending_imports.blocking_import_findings(facts, places)
+        ha, changes = self._changes(cluster)
+        places = pending_imports.ha_start_places(cluster, resource_steps.started_vmids(changes))
+        yield from pending_imports.blocking_import_findings(cluster, places)
         for pending in changes:
             service = ha.services.get(pending.sid)
             if service and service.state == "error" and pending.after and pending.after.state != DISABLED:
                 message = f"cannot change HA resource {pending.shown}: it is in error state"
                 yield HA_GUEST_IN_ERROR.finding(pending.sid, message, guest=pending.sid[3:])
         stopping = {change.sid for change in changes if change.after and change.after.state in (STOPPED, DISABLED)}
-        running = [guest for guest in self._selected_guests(facts) if guest.state is GuestState.RUNNING]
+        running = [guest for guest in self._selected_guests(cluster) if guest.state is GuestState.RUNNING]
         if shut_down := [guest for guest in running if sid_of(guest) in stopping]:
-            yield shutdown_finding(facts.cluster or "cluster", shut_down)
-            yield from guest_stop_findings(facts, {guest.vmid for guest in shut_down})
+            yield shutdown_finding(cluster.name or "cluster", shut_down)
+            yield from guest_stop_findings(cluster, {guest.vmid for guest in shut_down})
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         """Record the guests whose settings differ from the requested ones."""
-        ha, changes = self._changes(facts)
+        ha, changes = self._changes(cluster)
         return Premise(
-            resource_steps.ha_manager_node(facts, ha), changes, promises=tuple(self._promises(facts, changes))
+            resource_steps.ha_manager_node(cluster, ha), changes, promises=tuple(self._promises(cluster, changes))
         )
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         """Name the guests that HA starts, shuts down or no longer protects."""
-        running = {sid_of(guest) for guest in self._selected_guests(facts) if guest.state is GuestState.RUNNING}
+        running = {sid_of(guest) for guest in self._selected_guests(cluster) if guest.state is GuestState.RUNNING}
         states = {guest.sid: guest.after.state if guest.after else IGNORED for guest in premise.guests}
         changed = [guest.sid for guest in premise.guests if not guest.before or guest.before.state != states[guest.sid]]
         lines = impact.state_change_impact(
@@ -135,13 +135,13 @@ class _ManageGuests(Procedure[Premise]):
             return (*lines, f"no downtime; HA does not restart or recover {listed(unprotected)}")
         return lines
 
-    def _promises(self, facts: Cluster, changes: Sequence[ResourceChange]) -> Iterator[GuestPromise]:
+    def _promises(self, cluster: Cluster, changes: Sequence[ResourceChange]) -> Iterator[GuestPromise]:
         """Yield the final state of each guest that stays an HA resource.
 
         A guest whose state is unknown, such as one on a dead node, is verified only if HA is to start it.
         """
         states = {change.sid: change.after.state for change in changes if change.after}
-        for guest in self._selected_guests(facts):
+        for guest in self._selected_guests(cluster):
             state = states.get(sid_of(guest))
             if state == IGNORED:
                 yield from guest_state.promise_unchanged([guest])
@@ -171,21 +171,21 @@ class _ManageGuests(Procedure[Premise]):
             recover = TaskCall("ha.recover", managed[0].partition(":")[2] if len(managed) == 1 else "VMID")
             yield pvefleet_step("recover it", recover, condition="If an HA resource is in error state")
 
-    def _selected_guests(self, facts: Cluster) -> Sequence[Guest]:
-        return match_guests(facts, parse(self.guests)).guests
+    def _selected_guests(self, cluster: Cluster) -> Sequence[Guest]:
+        return match_guests(cluster, parse(self.guests)).guests
 
-    def _changes(self, facts: Cluster) -> tuple[HaModel, tuple[ResourceChange, ...]]:
-        ha = facts.ha
+    def _changes(self, cluster: Cluster) -> tuple[HaModel, tuple[ResourceChange, ...]]:
+        ha = cluster.ha
         if not ha.resources.is_read:
             raise Refused("the HA resource configuration could not be read")
         changes = []
-        for guest in self._selected_guests(facts):
+        for guest in self._selected_guests(cluster):
             sid = sid_of(guest)
             resource = ha.resources.value.get(sid)
             before = resource_steps.settings_of(resource, self.typed_comment) if resource else None
             after = self.new_settings(guest, before)
             if after and after.state == STARTED and not (before and before.state == STARTED):
-                require_not_held(facts, guest.vmid)
+                require_not_held(cluster, guest.vmid)
             if after != before:
                 changes.append(ResourceChange(sid, f"{sid} {guest.name or ''}".rstrip(), before, after))
         if ha.all_support_rules is False and any(
@@ -241,28 +241,28 @@ class AddGuests(_ManageGuests):
             raise Refused(f"guest {guest.vmid} is a template and cannot be an HA resource")
         return _updated_settings(HaSettings(""), self.state or _run_state(guest), self.options)
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Also yield a finding for each guest that HA could not start on another node."""
-        yield from _ManageGuests.findings(self, facts)
-        ha, changes = self._changes(facts)
-        yield from _missing_replica_findings(facts, ha, changes)
+        yield from _ManageGuests.findings(self, cluster)
+        ha, changes = self._changes(cluster)
+        yield from _missing_replica_findings(cluster, ha, changes)
         new = {change.sid for change in changes}
-        added = (guest.vmid for guest in self._selected_guests(facts) if sid_of(guest) in new)
-        yield from unknown_sharing_findings(facts.replication, added, SHARING_UNKNOWN)
-        storages = facts.storages.or_none
-        for guest in self._selected_guests(facts):
+        added = (guest.vmid for guest in self._selected_guests(cluster) if sid_of(guest) in new)
+        yield from unknown_sharing_findings(cluster.replication, added, SHARING_UNKNOWN)
+        storages = cluster.storages.or_none
+        for guest in self._selected_guests(cluster):
             if sid_of(guest) not in new or guest.conf is None or storages is None:
                 continue
             requirements = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
             blockers = [*requirements.node_bound, *requirements.devices]
-            if requirements.disks and not jobs_of(facts, guest):
+            if requirements.disks and not jobs_of(cluster, guest):
                 blockers.append(f"it has {count(len(requirements.disks), 'disk')} on local ZFS and no replication job")
             if blockers:
                 message = f"HA could not start guest {guest.vmid} on another node: {blockers[0]}"
                 yield GUEST_BOUND_TO_ITS_NODE.finding(str(guest.vmid), message, blockers[1:])
 
 
-def _missing_replica_findings(facts: Cluster, ha: HaModel, changes: Sequence[ResourceChange]) -> Iterator[Finding]:
+def _missing_replica_findings(cluster: Cluster, ha: HaModel, changes: Sequence[ResourceChange]) -> Iterator[Finding]:
     """Yield the warnings about replicas that ``ha.status`` will show for the new resources.
 
     They need no acceptance, because a rule can restrict a guest only after it has become an HA resource.
@@ -274,7 +274,7 @@ def _missing_replica_findings(facts: Cluster, ha: HaModel, changes: Sequence[Res
             group = dict(change.after.options).get("group")
             added[change.sid] = HaResource(change.sid, kind, int(vmid), change.after.state, group, None, None, None, "")
     allowed = allowed_nodes_by_sid(replace(ha, resources=ha.resources.with_value({**ha.resources.value, **added})))
-    for finding in ha_replica_findings(facts.replication, added.values(), allowed):
+    for finding in ha_replica_findings(cluster.replication, added.values(), allowed):
         yield replace(finding, acceptable=False)
 
 
@@ -301,14 +301,14 @@ class SetGuests(_ManageGuests):
             raise not_an_ha_resource(guest.vmid)
         return _updated_settings(before, self.state, self.options)
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Also refuse a guest that already has the requested state in its settings, but is in HA state ``error``."""
-        yield from _ManageGuests.findings(self, facts)
+        yield from _ManageGuests.findings(self, cluster)
         if self.state not in (STARTED, STOPPED):
             return
-        ha, changes = self._changes(facts)
+        ha, changes = self._changes(cluster)
         changing = {change.sid for change in changes}
-        for guest in self._selected_guests(facts):
+        for guest in self._selected_guests(cluster):
             sid = sid_of(guest)
             if sid not in changing and sid in ha.services and ha.services[sid].state == "error":
                 message = f"HA resource {sid} is in error state, although its requested state is already {self.state}"
@@ -366,11 +366,11 @@ class RemoveGuests(_ManageGuests):
     def new_settings(self, guest: Guest, before: HaSettings | None) -> HaSettings | None:  # noqa: ARG002
         return None
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Also yield a finding for each rule that lists one of the guests."""
-        yield from _ManageGuests.findings(self, facts)
-        ha, changes = self._changes(facts)
-        changed = {rule_change.name: rule_change.after for rule_change in self._rules(facts)}
+        yield from _ManageGuests.findings(self, cluster)
+        ha, changes = self._changes(cluster)
+        changed = {rule_change.name: rule_change.after for rule_change in self._rules(cluster)}
         for rule, members in resource_steps.rules_listing(ha, (change.sid for change in changes)).items():
             names = ", ".join(members)
             message = f"{names} will be removed from HA rule {rule}"
@@ -380,9 +380,9 @@ class RemoveGuests(_ManageGuests):
                 message += "; the rule will be deleted because too few resources remain"
             yield RULE_LOSES_GUEST.finding(rule, message)
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         """Also record the changes to the rules that list the guests."""
-        return replace(_ManageGuests.premise(self, facts), rules=self._rules(facts))
+        return replace(_ManageGuests.premise(self, cluster), rules=self._rules(cluster))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Change the rules first, because ``ha-manager`` refuses to change a rule that lists a non-HA guest."""
@@ -390,6 +390,6 @@ class RemoveGuests(_ManageGuests):
         for lane in _ManageGuests.lanes(self, premise):
             yield Lane((*rule_changes, *lane.steps))
 
-    def _rules(self, facts: Cluster) -> tuple[RuleChange, ...]:
-        ha, changes = self._changes(facts)
-        return rule_steps.rule_changes_for_removal(facts, ha, [change.sid for change in changes])
+    def _rules(self, cluster: Cluster) -> tuple[RuleChange, ...]:
+        ha, changes = self._changes(cluster)
+        return rule_steps.rule_changes_for_removal(cluster, ha, [change.sid for change in changes])

@@ -73,32 +73,32 @@ class _ManageRule(Procedure[Premise]):
         """The comment that the operator has asked for."""
         return ""
 
-    def new_settings(self, facts: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
+    def new_settings(self, cluster: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
         """Return the rule's new settings, or None to remove it. Raise if the change is invalid."""
         raise NotImplementedError
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield findings for new conflicts, a strict rule without an available node, and moves that would fail."""
-        ha, _, after = self._change(facts)
-        changed = with_rules(facts, ha, {self.rule: after})
+        ha, _, after = self._change(cluster)
+        changed = with_rules(cluster, ha, {self.rule: after})
         yield from conflict_findings(ha, changed, self.rule if after else "")
         yield from (
             finding
-            for finding in rule_findings(changed, evaluate_rules(changed), facts.membership)
+            for finding in rule_findings(changed, evaluate_rules(changed), cluster.membership)
             if finding.code == RULE_WITHOUT_NODE and finding.subject == self.rule
         )
-        yield from estimate.move_findings(facts, ha, changed)
+        yield from estimate.move_findings(cluster, ha, changed)
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         """Record the rule's current and new settings."""
-        ha, before, after = self._change(facts)
+        ha, before, after = self._change(cluster)
         unmanaged = tuple(sid for sid in (before.guests if before else ()) if sid not in ha.resources.value)
         return Premise(
-            ha_manager_node(facts, ha),
+            ha_manager_node(cluster, ha),
             before,
             after,
             unmanaged,
-            rule_steps.promises_for_moves(facts, self._moves(facts)),
+            rule_steps.promises_for_moves(cluster, self._moves(cluster)),
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
@@ -115,23 +115,23 @@ class _ManageRule(Procedure[Premise]):
             )
             yield Lane((step, *guest_state.verification_step(premise.promises)))
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         """Name the guests that HA moves because of the change."""
-        return impact.move_impact(facts, self._moves(facts))
+        return impact.move_impact(cluster, self._moves(cluster))
 
-    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:  # noqa: ARG002
-        return Details(guests=self._moves(facts))
+    def plan_details(self, premise: Premise | None, cluster: Cluster) -> Details:  # noqa: ARG002
+        return Details(guests=self._moves(cluster))
 
-    def _moves(self, facts: Cluster) -> tuple[GuestMove, ...]:
+    def _moves(self, cluster: Cluster) -> tuple[GuestMove, ...]:
         """Return the guests that HA would move because of the change."""
-        ha, _, after = self._change(facts)
-        return estimate.predicted_moves(facts, ha, with_rules(facts, ha, {self.rule: after}))
+        ha, _, after = self._change(cluster)
+        return estimate.predicted_moves(cluster, ha, with_rules(cluster, ha, {self.rule: after}))
 
-    def _change(self, facts: Cluster) -> tuple[HaModel, RuleSettings | None, RuleSettings | None]:
-        ha = facts.ha
+    def _change(self, cluster: Cluster) -> tuple[HaModel, RuleSettings | None, RuleSettings | None]:
+        ha = cluster.ha
         require_rule_support(ha, self.rule)
         before = configured_rules(ha, self.typed_comment).get(self.rule)
-        return ha, before, self.new_settings(facts, ha, before)
+        return ha, before, self.new_settings(cluster, ha, before)
 
 
 def conflict_findings(current: HaModel, changed: HaModel, rule: str = "") -> Iterator[Finding]:
@@ -176,10 +176,10 @@ class _WriteRule(_ManageRule):
     def typed_comment(self) -> str:
         return self.request.comment or ""
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Also yield a finding if the operator ranked the nodes but they must all get the same priority."""
-        yield from _ManageRule.findings(self, facts)
-        _, _, after = self._change(facts)
+        yield from _ManageRule.findings(self, cluster)
+        _, _, after = self._change(cluster)
         if len(self.request.prefer) > 1 and after and not any(priority for _, priority in after.nodes):
             message = (
                 f"all nodes of HA rule {self.rule} get equal priority, because one of its resources is in a resource "
@@ -198,9 +198,9 @@ class AddRule(_WriteRule):
     def summary(self) -> str:
         return f"create HA rule {self.rule}"
 
-    def new_settings(self, facts: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
+    def new_settings(self, cluster: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
         """Return the new rule. If a rule of this name exists, it must have the same settings."""
-        after = requested_rule(facts, ha, self.rule, self.request, None)
+        after = requested_rule(cluster, ha, self.rule, self.request, None)
         if before not in (None, after):
             hint = pvefleet_step("use", TaskCall("ha.set-rule", self.rule), condition="to change the rule")
             raise UsageError(f"HA rule {self.rule} already exists with different settings", hint=hint)
@@ -217,8 +217,8 @@ class SetRule(_WriteRule):
     def summary(self) -> str:
         return f"change HA rule {self.rule}"
 
-    def new_settings(self, facts: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
-        return requested_rule(facts, ha, self.rule, self.request, _require_rule_exists(ha, self.rule, before))
+    def new_settings(self, cluster: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
+        return requested_rule(cluster, ha, self.rule, self.request, _require_rule_exists(ha, self.rule, before))
 
 
 @dataclass(frozen=True, slots=True)
@@ -231,7 +231,7 @@ class RemoveRule(_ManageRule):
     def summary(self) -> str:
         return f"remove HA rule {self.rule}"
 
-    def new_settings(self, facts: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:  # noqa: ARG002
+    def new_settings(self, cluster: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:  # noqa: ARG002
         _require_rule_exists(ha, self.rule, before)
         return None
 

@@ -39,25 +39,25 @@ ForecastFailover = Callable[[Cluster, str, frozenset[str]], Iterable[ManualMove]
 
 
 def manual_moves(
-    facts: Cluster,
+    cluster: Cluster,
     guests: Sequence[Guest],
     lost: frozenset[str],
     drained: frozenset[str],
     forecast_failover: ForecastFailover,
 ) -> dict[int, ManualMove]:
     """Return the move of each of the *guests* that is on a lost or drained node, by VMID."""
-    vmids, remaining = {guest.vmid for guest in guests}, {node.name for node in facts.quorate_nodes} - lost - drained
-    moves = [_migration(facts, guest, sorted(remaining)) for guest in guests if guest.node in drained - lost]
+    vmids, remaining = {guest.vmid for guest in guests}, {node.name for node in cluster.quorate_nodes} - lost - drained
+    moves = [_migration(cluster, guest, sorted(remaining)) for guest in guests if guest.node in drained - lost]
     for node in lost & {guest.node for guest in guests}:
-        moves += forecast_failover(facts, node, lost | drained)
-    if unread := tuple(Doubt(node, "the quorum state") for node in undecided_targets(facts, lost | drained)):
+        moves += forecast_failover(cluster, node, lost | drained)
+    if unread := tuple(Doubt(node, "the quorum state") for node in undecided_targets(cluster, lost | drained)):
         moves = [ManualMove(move.vmid, "", (), unread) if move.obstacles else move for move in moves]
     return {move.vmid: move for move in moves if move.vmid in vmids}
 
 
-def undecided_targets(facts: Cluster, unavailable: Collection[str]) -> list[str]:
+def undecided_targets(cluster: Cluster, unavailable: Collection[str]) -> list[str]:
     """Return the nodes that may be able to take a guest, but are not considered because their quorum is unknown."""
-    nodes = (node for node in facts.responding_nodes if node.name not in unavailable)
+    nodes = (node for node in cluster.responding_nodes if node.name not in unavailable)
     return [node.name for node in nodes if node.quorum.kind is ProblemKind.TIMED_OUT]
 
 
@@ -71,10 +71,10 @@ def blocked_move_findings(blocked: Sequence[Guest], lost: frozenset[str]) -> Ite
         yield GUESTS_WITHOUT_NODE.finding(node, f"a manual {move} of {names} from {node} would be blocked", fix=fix)
 
 
-def _migration(facts: Cluster, guest: Guest, targets: Sequence[str]) -> ManualMove:
+def _migration(cluster: Cluster, guest: Guest, targets: Sequence[str]) -> ManualMove:
     if not targets:
         return ManualMove(guest.vmid, "", ("no other node is available",), ())
-    fits = (can_migrate(facts, guest, node) for node in targets)
+    fits = (can_migrate(cluster, guest, node) for node in targets)
     best = min(fits, key=lambda fit: (len(fit.obstacles), len(fit.doubts)))
     obstacles = tuple(obstacle.why for obstacle in best.obstacles)
     return ManualMove(guest.vmid, f"move with {PROGRAM} guest.migrate", obstacles, best.doubts)

@@ -15,26 +15,26 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.state import HaModel
 
 
-def migration_loop_findings(facts: Cluster, view: HaModel) -> Iterator[Finding]:
+def migration_loop_findings(cluster: Cluster, view: HaModel) -> Iterator[Finding]:
     """Yield a finding for each HA resource whose migration keeps failing."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         for failing in node[HA].failing_migrations if node.has(HA) else ():
             service = view.services.get(f"vm:{failing.vmid}") or view.services.get(f"ct:{failing.vmid}")
             if service and service.node == node.name:
-                yield _finding(with_advice_facts(facts), view, service, failing)
+                yield _finding(with_advice_facts(cluster), view, service, failing)
 
 
-def _finding(facts: Cluster, view: HaModel, service: ServiceStatus, failing: FailingMigration) -> Finding:
+def _finding(cluster: Cluster, view: HaModel, service: ServiceStatus, failing: FailingMigration) -> Finding:
     # A healthy cluster.status does not pay for this import.
     from pvefleet.features.guests.placement.prerequisites import why_migration_fails
 
-    node, recent = service.node, facts.node(service.node)[GUEST_TASKS].or_none
+    node, recent = service.node, cluster.node(service.node)[GUEST_TASKS].or_none
     errors = [task.errors for task in (recent.tasks if recent else ()) if task.vmid == failing.vmid and task.errors]
     evidence = list(errors[-1]) if errors else []
     fix: Fix = (native_step(f"Read the task log on {node}", f"pvenode task log {failing.upid}", node=node),)
     # Between two attempts, the CRM names no target.
     targets = [service.target] if service.target else sorted(view.available_nodes.or_else(frozenset()) - {node})
-    if cause := why_migration_fails(facts, failing.vmid, targets):
+    if cause := why_migration_fails(cluster, failing.vmid, targets):
         evidence.insert(0, f"{'cause' if len(targets) == 1 else 'possible cause'}: {cause.why}")
         fix = cause.fix or fix
     fix = (remark("HA retries as long as a rule or the maintenance mode requires the move"), *fix)

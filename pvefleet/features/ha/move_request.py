@@ -87,41 +87,41 @@ class MoveRequest:
     guest: str
     node: str
 
-    def moving_sids(self, facts: Cluster) -> tuple[str, ...]:
+    def moving_sids(self, cluster: Cluster) -> tuple[str, ...]:
         """Return the guest's resource ID, followed by those of the guests that move with it."""
-        sid = _resolve_sid(facts, self.guest)
-        return (sid, *_kept_together_with(facts, sid))
+        sid = _resolve_sid(cluster, self.guest)
+        return (sid, *_kept_together_with(cluster, sid))
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield findings for guests that move too or block the move, and if HA would drop or revert the move."""
-        verdict = crm_commands.crm_accepts_commands(facts)
+        verdict = crm_commands.crm_accepts_commands(cluster)
         if not verdict.met:
-            yield HA_NOT_PROCESSING_COMMANDS.finding(facts.cluster or "cluster", verdict.why)
-        sid, *along = self.moving_sids(facts)
+            yield HA_NOT_PROCESSING_COMMANDS.finding(cluster.name or "cluster", verdict.why)
+        sid, *along = self.moving_sids(cluster)
         if along:
             message = f"HA also moves {', '.join(along)}, which a resource affinity rule keeps together with {sid}"
             yield OTHER_RESOURCES_MIGRATE_TOO.finding(sid, message)
-        yield from self._rule_findings(facts, {})
-        yield from pending_imports.stale_import_findings(facts, _places(self.node, (sid, *along)))
+        yield from self._rule_findings(cluster, {})
+        yield from pending_imports.stale_import_findings(cluster, _places(self.node, (sid, *along)))
 
-    def rejection_reason(self, facts: Cluster, planned_moves: Mapping[str, str]) -> str:
+    def rejection_reason(self, cluster: Cluster, planned_moves: Mapping[str, str]) -> str:
         """Return why the node is not a suitable target, or an empty string.
 
         *planned_moves* maps other HA resources to the nodes to which they are going to move.
         """
-        if self.node not in facts.ha.available_nodes.value:
+        if self.node not in cluster.ha.available_nodes.value:
             return f"{self.node} is not available to HA"
-        for other in self.moving_sids(facts):
+        for other in self.moving_sids(cluster):
             if planned_moves.get(other, self.node) != self.node:
                 return f"the guest is kept together with {other}, which moves to {planned_moves[other]}"
-        return next((finding.message for finding in self._rule_findings(facts, planned_moves)), "")
+        return next((finding.message for finding in self._rule_findings(cluster, planned_moves)), "")
 
-    def _rule_findings(self, facts: Cluster, planned_moves: Mapping[str, str]) -> Iterator[Finding]:
-        view = facts.ha
-        sid, *along = self.moving_sids(facts)
-        for rule in _rules_of(facts, (sid, *along)):
+    def _rule_findings(self, cluster: Cluster, planned_moves: Mapping[str, str]) -> Iterator[Finding]:
+        view = cluster.ha
+        sid, *along = self.moving_sids(cluster)
+        for rule in _rules_of(cluster, (sid, *along)):
             if rule.kind is RuleKind.RESOURCE_AFFINITY:
-                for mover, other in _separated_pairs(facts, rule, (sid, *along)):
+                for mover, other in _separated_pairs(cluster, rule, (sid, *along)):
                     service = view.services.get(other)
                     is_on_target = service is not None and self.node in (service.node, service.target)
                     if is_on_target or planned_moves.get(other) == self.node:
@@ -133,10 +133,10 @@ class MoveRequest:
                 fix = _CHOOSE_ALLOWED_NODE if forbidden else ()
                 yield HA_WOULD_MIGRATE_BACK.finding(sid, reason, fix=fix, guest=self.guest)
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         """Record the guest's current node and the node on which the command runs."""
-        view = facts.ha
-        sid = _resolve_sid(facts, self.guest)
+        view = cluster.ha
+        sid = _resolve_sid(cluster, self.guest)
         service, resource = view.services.get(sid), view.resources.value.get(sid)
         if service is None or resource is None or view.manager is None:
             raise Refused(
@@ -146,8 +146,8 @@ class MoveRequest:
             state = view.node_states.get(self.node, "unknown")
             raise Refused(f"cannot move {sid} to {self.node}: the node's HA state is {state}")
         through = "" if service.node == self.node else view.manager.master_node or ""
-        names = facts.names
-        along, home = _kept_together_with(facts, sid), names.in_cluster(service.node)
+        names = cluster.names
+        along, home = _kept_together_with(cluster, sid), names.in_cluster(service.node)
         movers = filter(None, map(view.resources.value.get, (sid, *along)))
         stopped = {mover.sid for mover in movers if mover.state in ("stopped", "disabled")}
         state = "stopped" if sid in stopped else "started"
@@ -198,20 +198,20 @@ def _places(node: str, sids: tuple[str, ...]) -> Iterator[pending_imports.Place]
     return ((node, int(sid.partition(":")[2])) for sid in sids)
 
 
-def _has_moved(facts: Cluster, *, promise: GuestPromise) -> Verdict:
+def _has_moved(cluster: Cluster, *, promise: GuestPromise) -> Verdict:
     """Check that HA has the guest on the promised node. If the move has failed, report the guest's state and tasks."""
-    verdict = crm_commands.is_resource_on_node(facts, sid=promise.sid, node=promise.node)
+    verdict = crm_commands.is_resource_on_node(cluster, sid=promise.sid, node=promise.node)
     if not verdict.final:
         return verdict
-    return replace(verdict, why=guest_state.guests_as_promised(facts, promises=(promise,)).why or verdict.why)
+    return replace(verdict, why=guest_state.guests_as_promised(cluster, promises=(promise,)).why or verdict.why)
 
 
-def _resolve_sid(facts: Cluster, guest: str) -> str:
+def _resolve_sid(cluster: Cluster, guest: str) -> str:
     """Resolve the operator's name for a guest to its resource ID. Raise UsageError if HA does not manage the guest."""
-    view = facts.ha
+    view = cluster.ha
     if not view.resources.is_read:
         raise Refused("the HA resource configuration could not be read")
-    known, named = _sids_by_vmid(facts), _vmids_by_name(facts).get(guest, ())
+    known, named = _sids_by_vmid(cluster), _vmids_by_name(cluster).get(guest, ())
     if len(named) > 1:
         raise UsageError(f"several guests are named {guest}: {', '.join(named)}", hint="specify the VMID instead")
     sid = known.get(named[0] if named and guest not in known else guest, guest)
@@ -228,14 +228,14 @@ def _resolve_sid(facts: Cluster, guest: str) -> str:
 
 
 @cached_per_facts
-def _sids_by_vmid(facts: Cluster) -> Mapping[str, str]:
-    return {str(vmid): f"{_KINDS[kind]}:{vmid}" for vmid, (_, kind) in facts.ha.guests.or_else({}).items()}
+def _sids_by_vmid(cluster: Cluster) -> Mapping[str, str]:
+    return {str(vmid): f"{_KINDS[kind]}:{vmid}" for vmid, (_, kind) in cluster.ha.guests.or_else({}).items()}
 
 
 @cached_per_facts
-def _vmids_by_name(facts: Cluster) -> Mapping[str, Sequence[str]]:
+def _vmids_by_name(cluster: Cluster) -> Mapping[str, Sequence[str]]:
     vmids = defaultdict(list)
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         if guests := node.local_guests.or_none:
             for guest in (*guests.vms, *guests.containers):
                 vmids[guest.name].append(str(guest.vmid))
@@ -243,44 +243,44 @@ def _vmids_by_name(facts: Cluster) -> Mapping[str, Sequence[str]]:
 
 
 @cached_per_facts
-def _active_rules(facts: Cluster) -> tuple[Constraint, ...]:
+def _active_rules(cluster: Cluster) -> tuple[Constraint, ...]:
     """Return the rules and groups that the CRM applies."""
     return tuple(
         evaluation.constraint
-        for evaluation in evaluate_rules(facts.ha)
+        for evaluation in evaluate_rules(cluster.ha)
         if not (evaluation.conflicts or evaluation.constraint.disabled)
     )
 
 
 @cached_per_facts
-def _rule_positions(facts: Cluster) -> Mapping[str, Sequence[int]]:
+def _rule_positions(cluster: Cluster) -> Mapping[str, Sequence[int]]:
     positions = defaultdict(list)
-    for position, rule in enumerate(_active_rules(facts)):
+    for position, rule in enumerate(_active_rules(cluster)):
         for sid in rule.resources:
             positions[sid].append(position)
     return positions
 
 
-def _rules_of(facts: Cluster, sids: Sequence[str]) -> list[Constraint]:
+def _rules_of(cluster: Cluster, sids: Sequence[str]) -> list[Constraint]:
     """Return the active rules and groups that list any of *sids*, in the order of their files."""
-    positions = {position for sid in sids for position in _rule_positions(facts).get(sid, ())}
-    return [_active_rules(facts)[position] for position in sorted(positions)]
+    positions = {position for sid in sids for position in _rule_positions(cluster).get(sid, ())}
+    return [_active_rules(cluster)[position] for position in sorted(positions)]
 
 
 @cached_per_facts
-def _together(facts: Cluster) -> Mapping[str, frozenset[str]]:
-    return kept_together(_active_rules(facts))
+def _together(cluster: Cluster) -> Mapping[str, frozenset[str]]:
+    return kept_together(_active_rules(cluster))
 
 
-def _kept_together_with(facts: Cluster, sid: str) -> tuple[str, ...]:
-    return tuple(sorted(other for other in _together(facts).get(sid, ()) if other != sid))
+def _kept_together_with(cluster: Cluster, sid: str) -> tuple[str, ...]:
+    return tuple(sorted(other for other in _together(cluster).get(sid, ()) if other != sid))
 
 
-def _separated_pairs(facts: Cluster, rule: Constraint, movers: tuple[str, ...]) -> Iterator[tuple[str, str]]:
+def _separated_pairs(cluster: Cluster, rule: Constraint, movers: tuple[str, ...]) -> Iterator[tuple[str, str]]:
     """Yield pairs of one of the *movers* and a resource from which *rule* keeps it apart, or a companion of one."""
     mover = next((sid for sid in movers if sid in rule.resources), None)
     if rule.positive is False and mover is not None:
-        rivals = (other for listed in rule.resources for other in (listed, *_kept_together_with(facts, listed)))
+        rivals = (other for listed in rule.resources for other in (listed, *_kept_together_with(cluster, listed)))
         yield from ((mover, other) for other in dict.fromkeys(rivals) if other not in movers)
 
 

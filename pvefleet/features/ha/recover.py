@@ -112,19 +112,19 @@ class RecoverGuest(Procedure[Premise]):
         if outcome.stuck:
             yield pvefleet_step("Choose another recovery option", TaskCall("ha.recover", self.guest))
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield a finding if the method shuts down a running guest, or if a lock or an import blocks the start."""
-        resource = diagnose_resource(facts, self.guest)
+        resource = diagnose_resource(cluster, self.guest)
         guest = resource.guest
         if self.way == RESTART and guest.lock and not guest.has_running_task.is_yes:
             message = f"guest {guest.vmid} is locked ({guest.lock}), so HA could not start it"
-            yield GUEST_IS_LOCKED.finding(str(guest.vmid), message, fix=unlock_advice(facts, guest).fix())
+            yield GUEST_IS_LOCKED.finding(str(guest.vmid), message, fix=unlock_advice(cluster, guest).fix())
         if self.way != STOP:
-            places = pending_imports.ha_start_places(facts, (resource.guest.vmid,))
-            yield from pending_imports.blocking_import_findings(facts, places)
+            places = pending_imports.ha_start_places(cluster, (resource.guest.vmid,))
+            yield from pending_imports.blocking_import_findings(cluster, places)
         if self.way in (RESTART, STOP) and resource.guest.state is GuestState.RUNNING:
             yield GUESTS_SHUT_DOWN_BY_HA.finding(
-                facts.cluster or "cluster",
+                cluster.name or "cluster",
                 f"HA will shut down {resource.label}",
                 fix=(
                     pvefleet_step(
@@ -134,35 +134,35 @@ class RecoverGuest(Procedure[Premise]):
                 guests=resource.guest.vmid,
             )
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         """Record the resource's state. Raise if it needs no recovery or if the method does not apply to it."""
-        resource = diagnose_resource(facts, self.guest)
+        resource = diagnose_resource(cluster, self.guest)
         if resource.stuck_state is None:
             raise NothingToDo(f"HA resource {resource.label} is not in error or recovery state")
-        if self.way not in {method.name for method in recovery_methods(facts, resource)}:
+        if self.way not in {method.name for method in recovery_methods(cluster, resource)}:
             hint = pvefleet_step("list the recovery options", TaskCall("ha.recover", self.guest, "--plan"))
             raise Refused(
                 f"{self.way} is not a recovery option for {resource.label} in state {resource.state}", hint=hint
             )
         return Premise(
-            through=ha_manager_node(facts, resource.ha),
+            through=ha_manager_node(cluster, resource.ha),
             sid=resource.sid,
             shown=resource.label,
             vmid=resource.guest.vmid,
             before=resource.settings,
             running=resource.guest.state is GuestState.RUNNING,
             is_misplaced=resource.is_misplaced,
-            rules=_relaxed_rule_changes(facts, resource) if self.way == WIDEN else (),
+            rules=_relaxed_rule_changes(cluster, resource) if self.way == WIDEN else (),
         )
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         """State the guest's downtime, and the data that a recovery from a replica loses."""
         sids = [premise.sid]
         if self.way == KEEP:
             return (f"no downtime; {premise.sid} has no HA protection for about 30 s",)
         if self.way == WIDEN:
-            resource = diagnose_resource(facts, self.guest)
-            relaxation = smallest_relaxation(facts, resource)
+            resource = diagnose_resource(cluster, self.guest)
+            relaxation = smallest_relaxation(cluster, resource)
             return (relaxation_impact(resource, relaxation),) if relaxation else ()
         if self.way == RESTART and premise.running:
             return (f"HA restarts {premise.sid}; expect a minute or more of downtime", shutdown_warning(sids))
@@ -190,8 +190,8 @@ def _verification(premise: Premise, *, running: bool) -> tuple[Step, ...]:
     return guest_state.verification_step((promise,), timeout=_START_TIMEOUT)
 
 
-def _relaxed_rule_changes(facts: Cluster, resource: StuckResource) -> tuple[RuleChange, ...]:
-    relaxation = smallest_relaxation(facts, resource)
+def _relaxed_rule_changes(cluster: Cluster, resource: StuckResource) -> tuple[RuleChange, ...]:
+    relaxation = smallest_relaxation(cluster, resource)
     for rule in relaxation.changes if relaxation else ():
         (require_group_support if rule.before.type == RuleKind.GROUP else require_rule_support)(resource.ha, rule.name)
     return relaxation.changes if relaxation else ()
@@ -288,52 +288,52 @@ def _start_step(premise: Premise, current: HaSettings | None) -> ActionStep:
     )
 
 
-def _has_no_other_settings(facts: Cluster, *, sid: str, wanted: HaSettings) -> Verdict:
+def _has_no_other_settings(cluster: Cluster, *, sid: str, wanted: HaSettings) -> Verdict:
     """Check that the operator has not added the removed resource again with other settings, which must be kept."""
-    resources = facts.ha.resources.value
-    if sid not in resources or has_settings(facts, sid=sid, wanted=wanted).met:
+    resources = cluster.ha.resources.value
+    if sid not in resources or has_settings(cluster, sid=sid, wanted=wanted).met:
         return MET
     return failed_permanently(f"{sid} is an HA resource again, with other settings")
 
 
-def _start_attempt_over(facts: Cluster, *, sid: str) -> Verdict:
+def _start_attempt_over(cluster: Cluster, *, sid: str) -> Verdict:
     """Check that HA has started the guest or has set ``error`` again.
 
     The verification step reports the error. Failing here would leave the run open and block the next ``ha.recover``.
     """
-    verdict = has_reached_state(facts, sid=sid, state=STARTED)
+    verdict = has_reached_state(cluster, sid=sid, state=STARTED)
     return MET if verdict.final else verdict
 
 
-def _has_start_begun(facts: Cluster, *, sid: str) -> Verdict:
-    service = facts.ha.services.get(sid)
+def _has_start_begun(cluster: Cluster, *, sid: str) -> Verdict:
+    service = cluster.ha.services.get(sid)
     return MET if service and service.state != STOPPED else unmet(f"the CRM has not begun to start {sid} yet")
 
 
-def _is_error_cleared(facts: Cluster, *, sid: str) -> Verdict:
-    service = facts.ha.services.get(sid)
+def _is_error_cleared(cluster: Cluster, *, sid: str) -> Verdict:
+    service = cluster.ha.services.get(sid)
     return unmet(f"HA resource {sid} is still in error state") if service and service.state == "error" else MET
 
 
-def is_resource_reset(facts: Cluster, *, sid: str) -> Verdict:
+def is_resource_reset(cluster: Cluster, *, sid: str) -> Verdict:
     """Check that the CRM has cleared the resource's error or has stopped looking for a recovery node."""
-    service = facts.ha.services.get(sid)
+    service = cluster.ha.services.get(sid)
     if service is None:
         return unmet(f"the CRM does not manage {sid}")
     return MET if service.state == STOPPED else unmet(f"HA resource {sid} is still in state {service.state}")
 
 
-def is_not_running_anywhere(facts: Cluster, *, vmid: int) -> Verdict:
+def is_not_running_anywhere(cluster: Cluster, *, vmid: int) -> Verdict:
     """Check that no node reports a process of the guest. HA considers its node fenced and would start it again."""
-    running_on = [node.name for node in facts.responding_nodes if facts.has_process(vmid, on=node.name).is_yes]
+    running_on = [node.name for node in cluster.responding_nodes if cluster.has_process(vmid, on=node.name).is_yes]
     return unmet(f"guest {vmid} is running on {running_on[0]}") if running_on else MET
 
 
-def is_guest_unlocked(facts: Cluster, *, vmid: int) -> Verdict:
+def is_guest_unlocked(cluster: Cluster, *, vmid: int) -> Verdict:
     """Check that the guest is not locked. A lock would make the start fail and put the resource in error again."""
-    guest = facts.guests_by_vmid.get(vmid)
+    guest = cluster.guests_by_vmid.get(vmid)
     if guest is None or guest.lock is None:
         return unmet(f"the configuration of guest {vmid} could not be read")
     if guest.lock:
-        return unmet(f"guest {vmid} is locked ({guest.lock}); {unlock_advice(facts, guest).hint}")
+        return unmet(f"guest {vmid} is locked ({guest.lock}); {unlock_advice(cluster, guest).hint}")
     return MET

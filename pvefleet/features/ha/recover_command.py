@@ -28,11 +28,11 @@ def recover_resource(
     fleet: Fleet, guest: str, *, way: str, options: ChangeOptions
 ) -> RecoverReport | PlanReport | RunReport:
     """Recover a resource by the method *way*. Without one, show the methods and ask if there is a terminal."""
-    facts = fleet.facts(*READS)
-    resource = diagnose_resource(facts, guest)
-    methods = recovery_methods(facts, resource)
+    cluster = fleet.facts(*READS)
+    resource = diagnose_resource(cluster, guest)
+    methods = recovery_methods(cluster, resource)
     if not way:
-        report = _report(fleet, facts, resource, methods)
+        report = _report(fleet, cluster, resource, methods)
         if options.plan or not methods:
             return report
         way = _ask_for_method(fleet, report)
@@ -46,7 +46,7 @@ def recover_resource(
 
 
 def _report(
-    fleet: Fleet, facts: Cluster, resource: StuckResource, methods: Sequence[HaRecoveryMethod]
+    fleet: Fleet, cluster: Cluster, resource: StuckResource, methods: Sequence[HaRecoveryMethod]
 ) -> RecoverReport:
     argv = guest_journal.journalctl_argv(resource.sid)
     journals = fleet.fan_out(
@@ -56,18 +56,18 @@ def _report(
     )
     journal_texts = {journal.node: journal.value.text for journal in journals if journal.value}
     findings = [
-        *manager_findings(facts, resource.ha, facts.cluster or facts.here or "cluster"),
-        *unreachable_node_findings(facts, facts.membership),
+        *manager_findings(cluster, resource.ha, cluster.name or cluster.here or "cluster"),
+        *unreachable_node_findings(cluster, cluster.membership),
     ]
     # A node that is down is often the reason for running this command, so it must not affect the exit code.
-    report_fields: Any = common_fields(facts, findings) | {"exit_code": ExitCode.OK}
+    report_fields: Any = common_fields(cluster, findings) | {"exit_code": ExitCode.OK}
     return RecoverReport(
         **report_fields,
         guest=resource.label,
         state=resource.state,
         node=resource.guest.node,
         running=_RUNS.get(resource.guest.state),
-        reasons=tuple(stuck_reasons(facts, resource)) if methods else (),
+        reasons=tuple(stuck_reasons(cluster, resource)) if methods else (),
         journal=guest_journal.recent_errors(journal_texts) if methods else (),
         ways=tuple(methods),
     )

@@ -80,10 +80,10 @@ class StuckResource:
         return self.stuck_state is StuckState.ERROR and self.crm_node != self.guest.node
 
 
-def diagnose_resource(facts: Cluster, selector: str) -> StuckResource:
+def diagnose_resource(cluster: Cluster, selector: str) -> StuckResource:
     """Return the HA state of the single guest that the selector *selector* matches. Requires :data:`READS`."""
-    ha = facts.ha
-    guests = match_guests(facts, parse(selector)).guests
+    ha = cluster.ha
+    guests = match_guests(cluster, parse(selector)).guests
     if not ha.resources.is_read or ha.manager is None or not guests:
         raise Refused("the HA status or the guest list could not be read")
     if len(guests) > 1:
@@ -121,23 +121,23 @@ class RuleRelaxation:
     loses_data: bool
 
 
-def smallest_relaxation(facts: Cluster, resource: StuckResource) -> RuleRelaxation | None:
+def smallest_relaxation(cluster: Cluster, resource: StuckResource) -> RuleRelaxation | None:
     """Return the smallest change of rules that lets HA recover the guest, or None if the rules are not the cause.
 
     A change of a single rule is preferred to a change of all rules together.
     """
-    current = estimate_placement(facts, resource.ha).outcomes.get(resource.sid)
+    current = estimate_placement(cluster, resource.ha).outcomes.get(resource.sid)
     if current is None or current.kind is not OutcomeKind.STUCK:
         return None
     options_per_rule = [
-        tuple(_relaxations_of(facts, resource.ha, rule)) for rule in _restricting_rules(resource.ha, resource.sid)
+        tuple(_relaxations_of(cluster, resource.ha, rule)) for rule in _restricting_rules(resource.ha, resource.sid)
     ]
     single = [(change,) for changes in options_per_rule for change in changes]
     relaxations = []
     for changes in (*single, *((tuple(first for first, *_ in options_per_rule),) if len(options_per_rule) > 1 else ())):
-        outcome = estimate_placement(facts, _with_changes(facts, resource.ha, changes)).outcomes.get(resource.sid)
+        outcome = estimate_placement(cluster, _with_changes(cluster, resource.ha, changes)).outcomes.get(resource.sid)
         if outcome and outcome.kind is OutcomeKind.RECOVERED:
-            blocker, loses_data = _blocker_and_data_loss(facts, resource.guest, outcome.target)
+            blocker, loses_data = _blocker_and_data_loss(cluster, resource.guest, outcome.target)
             relaxations.append(RuleRelaxation(changes, outcome.target, blocker, loses_data))
     return min(relaxations, key=lambda relaxation: (bool(relaxation.blocker), relaxation.loses_data), default=None)
 
@@ -152,7 +152,7 @@ def _restricting_rules(ha: HaModel, sid: str) -> Iterator[Constraint]:
                 yield rule
 
 
-def _relaxations_of(facts: Cluster, ha: HaModel, rule: Constraint) -> Iterator[RuleChange]:
+def _relaxations_of(cluster: Cluster, ha: HaModel, rule: Constraint) -> Iterator[RuleChange]:
     """Yield the possible relaxations of a rule.
 
     A resource affinity rule is disabled. A node affinity rule or group is made non-strict, after which HA may choose
@@ -166,38 +166,38 @@ def _relaxations_of(facts: Cluster, ha: HaModel, rule: Constraint) -> Iterator[R
     yield RuleChange(rule.name, before, before.with_options({"strict": "", "restricted": ""}), unmanaged)
     if rule.positive:
         lowest = min((priority for _, priority in before.nodes), default=0)
-        names = facts.names
+        names = cluster.names
         for node in sorted(ha.available_nodes.value.difference(rule.target_nodes(ha.nodes))):
             nodes = tuple(sorted((*before.nodes, (names.in_cluster(node), lowest))))
             yield RuleChange(rule.name, before, replace(before, nodes=nodes), unmanaged)
 
 
-def _with_changes(facts: Cluster, ha: HaModel, changes: Sequence[RuleChange]) -> HaModel:
+def _with_changes(cluster: Cluster, ha: HaModel, changes: Sequence[RuleChange]) -> HaModel:
     for change in changes:
         if change.before.type == RuleKind.GROUP:
-            ha = with_group(facts, ha, change.name, change.after, {})
+            ha = with_group(cluster, ha, change.name, change.after, {})
         else:
-            ha = with_rules(facts, ha, {change.name: change.after})
+            ha = with_rules(cluster, ha, {change.name: change.after})
     return ha
 
 
-def _blocker_and_data_loss(facts: Cluster, guest: Guest, target: str) -> tuple[str, bool]:
+def _blocker_and_data_loss(cluster: Cluster, guest: Guest, target: str) -> tuple[str, bool]:
     """Return why the guest could not run on *target*, and whether it would start from a replica there.
 
     HA checks neither: it moves the configuration, and a guest that cannot start ends in state ``error`` there.
     """
-    requirements = needs_of(facts, guest)
+    requirements = needs_of(cluster, guest)
     if isinstance(requirements, Doubt):
         return requirements.why, False
-    fit = can_recover(facts, guest, target)
+    fit = can_recover(cluster, guest, target)
     return ("", bool(requirements.disks)) if fit.may_try else (fit.why, False)
 
 
-def stuck_reasons(facts: Cluster, resource: StuckResource) -> Iterator[str]:
+def stuck_reasons(cluster: Cluster, resource: StuckResource) -> Iterator[str]:
     """Yield a clause for each cause of the resource's problem that the cluster's state shows."""
     if resource.stuck_state is StuckState.RECOVERY:
         yield f"{resource.crm_node} was fenced"
-        outcome = estimate_placement(facts, resource.ha).outcomes.get(resource.sid)
+        outcome = estimate_placement(cluster, resource.ha).outcomes.get(resource.sid)
         if outcome and outcome.kind is OutcomeKind.STUCK:
             yield f"no recovery node is available: {outcome.reason}"
         elif outcome and outcome.kind is OutcomeKind.RECOVERED:
@@ -209,9 +209,9 @@ def stuck_reasons(facts: Cluster, resource: StuckResource) -> Iterator[str]:
             f"{resource.crm_node}"
         )
     if resource.guest.lock:
-        unlock = unlock_advice(facts, resource.guest).hint
+        unlock = unlock_advice(cluster, resource.guest).hint
         yield f"the guest is locked ({resource.guest.lock}) and cannot start; {unlock}"
-    if obstacle := next(start_obstacles(facts, resource.guest), None):
+    if obstacle := next(start_obstacles(cluster, resource.guest), None):
         yield f"{obstacle.why}. {with_program_name(fix_text(obstacle.fix))}".rstrip(". ")
     if resource.failed_nodes:
         yield f"the guest failed to start on {', '.join(resource.failed_nodes)}"

@@ -17,14 +17,14 @@ from pvefleet.model.ha.rule_kinds import RuleKind
 KEEP, RESTART, STOP, WIDEN, REMOVE = "keep", "restart", "stop", "widen", "remove"
 
 
-def recovery_methods(facts: Cluster, resource: StuckResource) -> tuple[HaRecoveryMethod, ...]:
+def recovery_methods(cluster: Cluster, resource: StuckResource) -> tuple[HaRecoveryMethod, ...]:
     """Return the recovery methods for a resource, the least disruptive first; none if it needs no recovery."""
     if resource.stuck_state is None:
         return ()
     methods = (
         _methods_for_error(resource)
         if resource.stuck_state is StuckState.ERROR
-        else _methods_for_recovery(facts, resource)
+        else _methods_for_recovery(cluster, resource)
     )
     action = "remove the guest from HA without starting or stopping it"
     return (*methods, _method(resource, REMOVE, action, "HA no longer restarts or recovers the guest"))
@@ -59,7 +59,7 @@ def _methods_for_error(resource: StuckResource) -> Iterator[HaRecoveryMethod]:
         yield _manual_failover_method(resource)
 
 
-def _methods_for_recovery(facts: Cluster, resource: StuckResource) -> Iterator[HaRecoveryMethod]:
+def _methods_for_recovery(cluster: Cluster, resource: StuckResource) -> Iterator[HaRecoveryMethod]:
     vmid, lost = resource.guest.vmid, resource.guest.node
     for node, state in sorted(resource.ha.node_states.items()):
         if state == "maintenance":
@@ -72,7 +72,7 @@ def _methods_for_recovery(facts: Cluster, resource: StuckResource) -> Iterator[H
     yield HaRecoveryMethod("", action, impact, TaskCall("node.evidence", lost))
     if resource.guest.state is GuestState.RUNNING:
         return
-    relaxation = smallest_relaxation(facts, resource)
+    relaxation = smallest_relaxation(cluster, resource)
     if relaxation and not relaxation.blocker:
         yield _method(
             resource,

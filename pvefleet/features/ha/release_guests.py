@@ -54,9 +54,9 @@ class ResourceInError:
     managed: bool
 
 
-def resources_in_error(facts: Cluster, *, sids: Iterable[str]) -> tuple[ResourceInError, ...]:
+def resources_in_error(cluster: Cluster, *, sids: Iterable[str]) -> tuple[ResourceInError, ...]:
     """Return those resources in *sids* that are in state ``error``."""
-    view = facts.ha
+    view = cluster.ha
     resources = view.resources.or_else({})
     managed = view.has_active_master and not (view.manager and view.manager.disarm)
     return tuple(
@@ -73,38 +73,38 @@ def _options_set(resource: HaResource) -> tuple[tuple[str, str], ...]:
     return (*((name, str(value)) for name, value in given.items() if value not in (None, "")), *resource.extra)
 
 
-def requested_state(facts: Cluster, *, sid: str) -> str:
+def requested_state(cluster: Cluster, *, sid: str) -> str:
     """Return the requested state of a guest, such as ``started``; empty if the guest is not an HA resource.
 
     Raise ValueError if the HA resource configuration could not be read.
     """
-    resources = facts.ha.resources.or_none
+    resources = cluster.ha.resources.or_none
     if resources is None:
         raise ValueError("the HA resource configuration could not be read")
     return (resources[sid].state or "started") if sid in resources else ""
 
 
 def has_requested_state(
-    facts: Cluster, *, sid: str, state: str, or_state: str = "", is_premise: bool = False
+    cluster: Cluster, *, sid: str, state: str, or_state: str = "", is_premise: bool = False
 ) -> Verdict:
     """Check that the requested state of the resource is *state* or, if given, *or_state*.
 
     With *is_premise*, the plan has seen that state, so only an operator can have changed it to any but ``ignored``.
     """
-    verdict = _has_one_of(facts, sid, (state, or_state or state))
-    if verdict.met or not is_premise or not facts.ha.resources.is_read:
+    verdict = _has_one_of(cluster, sid, (state, or_state or state))
+    if verdict.met or not is_premise or not cluster.ha.resources.is_read:
         return verdict
-    return verdict if requested_state(facts, sid=sid) == IGNORED else blocked(verdict.why)
+    return verdict if requested_state(cluster, sid=sid) == IGNORED else blocked(verdict.why)
 
 
-def is_ignored_or_removed(facts: Cluster, *, sid: str) -> Verdict:
+def is_ignored_or_removed(cluster: Cluster, *, sid: str) -> Verdict:
     """Check that the guest is set to ``ignored`` or is no longer an HA resource."""
-    return _has_one_of(facts, sid, ("", IGNORED))
+    return _has_one_of(cluster, sid, ("", IGNORED))
 
 
-def _has_one_of(facts: Cluster, sid: str, states: Collection[str]) -> Verdict:
+def _has_one_of(cluster: Cluster, sid: str, states: Collection[str]) -> Verdict:
     try:
-        current = requested_state(facts, sid=sid)
+        current = requested_state(cluster, sid=sid)
     except ValueError as error:
         return unmet(str(error))
     if current in states:
@@ -112,9 +112,9 @@ def _has_one_of(facts: Cluster, sid: str, states: Collection[str]) -> Verdict:
     return unmet(f"the requested HA state of {sid} is {current}" if current else f"{sid} is not an HA resource")
 
 
-def is_released_by_crm(facts: Cluster, *, sid: str) -> Verdict:
+def is_released_by_crm(cluster: Cluster, *, sid: str) -> Verdict:
     """Check that the CRM no longer manages the resource. Until then, the LRM may still start the guest."""
-    view = facts.ha
+    view = cluster.ha
     if view.manager is None and view.has_resources:
         return unmet("the CRM status (manager_status) could not be read")
     service = view.services.get(sid)

@@ -32,13 +32,13 @@ _INACTIVE_STATES = frozenset({"stopped", "freeze", "error", "request_start"})
 _TYPES = {"vm": "qemu", "ct": "lxc"}
 
 
-def service_rows(facts: Cluster, view: HaModel, evaluations: Sequence[RuleEvaluation]) -> tuple[HaServiceRow, ...]:
+def service_rows(cluster: Cluster, view: HaModel, evaluations: Sequence[RuleEvaluation]) -> tuple[HaServiceRow, ...]:
     """Return a row for each resource that is configured or still in the manager status, sorted by VMID."""
     placements: dict[str, list[Placement]] = defaultdict(list)
     for evaluation in evaluations:
         for sid, placement in evaluation.guests.items():
             placements[sid].append(placement)
-    moving = _moving_seconds(facts)
+    moving = _moving_seconds(cluster)
     sids = sorted({*view.resources.or_else({}), *view.services}, key=lambda sid: (_vmid(sid) or 0, sid))
     return tuple(_service_row(view, sid, tuple(placements[sid]), moving) for sid in sids)
 
@@ -117,11 +117,11 @@ def _display_state(view: HaModel, sid: str, resource: HaResource | None, service
     return service.state
 
 
-def _moving_seconds(facts: Cluster) -> dict[tuple[str, int], float]:
+def _moving_seconds(cluster: Cluster) -> dict[tuple[str, int], float]:
     """Return how long each migration has been running, by source node and VMID."""
     return {
         (node.name, migration.vmid): node[HA].clock - migration.since
-        for node in facts.responding_nodes
+        for node in cluster.responding_nodes
         if node[HA].moving.or_none
         for migration in node[HA].moving.value
     }

@@ -97,12 +97,12 @@ def settings_of(resource: HaResource, wanted: str = "", replaced: str | None = N
     return HaSettings(state, tuple(sorted(options.items())))
 
 
-def has_settings(facts: Cluster, *, sid: str, wanted: HaSettings | None, replaced: str | None = None) -> Verdict:
+def has_settings(cluster: Cluster, *, sid: str, wanted: HaSettings | None, replaced: str | None = None) -> Verdict:
     """Check that the resource has the *wanted* settings or, if *wanted* is None, that it is not an HA resource.
 
     *replaced* is the comment that the resource had before the change.
     """
-    resources = facts.ha.resources.value
+    resources = cluster.ha.resources.value
     current = settings_of(resources[sid], wanted.comment if wanted else "", replaced) if sid in resources else None
     if current == wanted:
         return MET
@@ -111,9 +111,9 @@ def has_settings(facts: Cluster, *, sid: str, wanted: HaSettings | None, replace
     return unmet(f"HA resource {sid} is currently set to {_describe_settings(current)}")
 
 
-def has_reached_state(facts: Cluster, *, sid: str, state: str) -> Verdict:
+def has_reached_state(cluster: Cluster, *, sid: str, state: str) -> Verdict:
     """Check that the CRM has brought the resource to *state*. An empty *state* means that it no longer manages it."""
-    view = facts.ha
+    view = cluster.ha
     service = view.services.get(sid)
     if state in ("", IGNORED):
         return MET if service is None else unmet(f"the CRM still manages {sid}")
@@ -127,23 +127,23 @@ def has_reached_state(facts: Cluster, *, sid: str, state: str) -> Verdict:
     return MET if wanted == STOPPED or service.running else unmet(f"HA resource {sid} is still starting")
 
 
-def is_ha_not_disarmed(facts: Cluster) -> Verdict:
+def is_ha_not_disarmed(cluster: Cluster) -> Verdict:
     """Check that HA is not disarmed. While it is, commands succeed but are lost or wait until HA is armed."""
-    view = facts.ha
+    view = cluster.ha
     return unmet(f"HA is {view.manager.disarm.state}") if view.manager and view.manager.disarm else MET
 
 
-def ha_manager_node(facts: Cluster, view: HaModel) -> str:
+def ha_manager_node(cluster: Cluster, view: HaModel) -> str:
     """Return the node on which to run ``ha-manager``, or an empty string if no node can write to /etc/pve.
 
     The node has the newest release, because an older one drops unknown options from the files that it writes.
     """
     releases = {
         node.name: pve_release(node)
-        for node in facts.responding_nodes
-        if cluster_health.is_pmxcfs_writable(facts, node=node.name).met
+        for node in cluster.responding_nodes
+        if cluster_health.is_pmxcfs_writable(cluster, node=node.name).met
     }
-    newest = prefer_writable(facts, [name for name, release in releases.items() if release == max(releases.values())])
+    newest = prefer_writable(cluster, [name for name, release in releases.items() if release == max(releases.values())])
     master = view.manager.master_node if view.manager else None
     return master if master in newest else next(iter(newest), "")
 

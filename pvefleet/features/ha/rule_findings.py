@@ -118,12 +118,12 @@ def _migration_blockers(view: HaModel) -> list[str]:
     return evidence
 
 
-def ha_file_findings(facts: Cluster, view: HaModel) -> Iterator[Finding]:
+def ha_file_findings(cluster: Cluster, view: HaModel) -> Iterator[Finding]:
     """Yield findings for nodes whose HA files differ from the copy in *view*, and for an unused fence.cfg."""
     if view.files is None:
         return
     reference = dict(view.files.digests)
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         files = node[HA].files.or_none
         if files is None or node.name == view.source_node:
             continue
@@ -134,12 +134,12 @@ def ha_file_findings(facts: Cluster, view: HaModel) -> Iterator[Finding]:
             yield HA_CONFIGURATIONS_DIFFER.finding(node.name, message, [f"/etc/pve/ha/{name}" for name in different])
     if "fence.cfg" in view.files.present:
         message = "/etc/pve/ha/fence.cfg exists, but Proxmox VE never uses it"
-        yield FENCE_CFG_UNUSED.finding(facts.cluster or "cluster", message, node=view.source_node)
+        yield FENCE_CFG_UNUSED.finding(cluster.name or "cluster", message, node=view.source_node)
 
 
-def ha_source_findings(facts: Cluster, view: HaModel) -> Iterator[Finding]:
+def ha_source_findings(cluster: Cluster, view: HaModel) -> Iterator[Finding]:
     """Yield findings for HA sources that could not be read or parsed. Shared files are reported for one node only."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         if node.has(HA):
             yield from unread_source_findings(
                 node, _observations(node[HA], is_source_node=node.name == view.source_node)

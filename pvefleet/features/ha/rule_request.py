@@ -65,10 +65,10 @@ def not_an_ha_resource(vmid: int) -> UsageError:
     )
 
 
-def select_ha_resources(facts: Cluster, view: HaModel, selector_text: str) -> tuple[str, ...]:
+def select_ha_resources(cluster: Cluster, view: HaModel, selector_text: str) -> tuple[str, ...]:
     """Return the IDs of the HA resources that a selector matches. A guest given by VMID or name must be one."""
     selector = parse(selector_text)
-    chosen, managed = match_guests(facts, selector).guests, view.resources.or_none
+    chosen, managed = match_guests(cluster, selector).guests, view.resources.or_none
     if managed is None or not chosen:
         raise Refused("the guest list or the HA resource configuration could not be read")
     outside = [guest for guest in chosen if sid_of(guest) not in managed]
@@ -89,32 +89,32 @@ def _is_named_explicitly(guest: Guest, selector: Selector) -> bool:
 
 
 def requested_rule(
-    facts: Cluster, view: HaModel, name: str, request: RuleRequest, before: RuleSettings | None
+    cluster: Cluster, view: HaModel, name: str, request: RuleRequest, before: RuleSettings | None
 ) -> RuleSettings:
     """Return the settings of a rule after applying *request* to *before*, which is None for a new rule."""
     if before is None:
         kind = RuleKind.RESOURCE_AFFINITY if request.affinity else RuleKind.NODE_AFFINITY
         before = RuleSettings(kind, (), ())
     _require_matching_type(name, request, before)
-    settings = replace(before, guests=_members(facts, view, request, before))
+    settings = replace(before, guests=_members(cluster, view, request, before))
     if not settings.guests:
         hint = pvefleet_step("remove the rule instead", TaskCall("ha.remove-rule", name))
         raise UsageError(f"HA rule {name} would have no resources left", hint=hint)
     settings = settings.with_options(_options(request))
     if request.prefer or request.avoid:
-        negative = bool(request.avoid) and _all_support_negative_rules(facts)
+        negative = bool(request.avoid) and _all_support_negative_rules(cluster)
         nodes = requested_nodes(
-            facts, request, equal_priority=has_resource_affinity(view, settings.guests), negative=negative
+            cluster, request, equal_priority=has_resource_affinity(view, settings.guests), negative=negative
         )
         return replace(settings, nodes=nodes).with_options({"affinity": NEGATIVE if negative else ""})
     return settings
 
 
-def requested_group(facts: Cluster, request: RuleRequest, before: RuleSettings | None) -> RuleSettings:
+def requested_group(cluster: Cluster, request: RuleRequest, before: RuleSettings | None) -> RuleSettings:
     """Return the settings of a group after applying *request* to *before*, which is None for a new group."""
     settings = before or RuleSettings(RuleKind.GROUP, (), ())
     if request.prefer or request.avoid:
-        settings = replace(settings, nodes=requested_nodes(facts, request))
+        settings = replace(settings, nodes=requested_nodes(cluster, request))
     wanted = {
         "comment": request.comment,
         "restricted": _flag(request.strict),
@@ -150,20 +150,20 @@ def _require_matching_type(name: str, request: RuleRequest, rule: RuleSettings) 
         raise UsageError(message, hint="create a separate resource affinity rule")
 
 
-def _members(facts: Cluster, view: HaModel, request: RuleRequest, before: RuleSettings) -> tuple[str, ...]:
+def _members(cluster: Cluster, view: HaModel, request: RuleRequest, before: RuleSettings) -> tuple[str, ...]:
     """Return the rule's new resources. If they change, non-HA guests are dropped, because ha-manager rejects them."""
-    sids = requested_members(facts, view, request, before.guests)
+    sids = requested_members(cluster, view, request, before.guests)
     if sids == set(before.guests):
         return before.guests
     return tuple(sorted(sids.intersection(view.resources.value)))
 
 
-def requested_members(facts: Cluster, view: HaModel, request: RuleRequest, before: Collection[str]) -> set[str]:
+def requested_members(cluster: Cluster, view: HaModel, request: RuleRequest, before: Collection[str]) -> set[str]:
     """Return the resources of a rule or group after applying *request* to the current ones in *before*."""
-    sids = set(select_ha_resources(facts, view, request.guests) if request.guests else before)
-    sids.update(select_ha_resources(facts, view, request.add_guests) if request.add_guests else ())
+    sids = set(select_ha_resources(cluster, view, request.guests) if request.guests else before)
+    sids.update(select_ha_resources(cluster, view, request.add_guests) if request.add_guests else ())
     return sids.difference(
-        map(sid_of, match_guests(facts, parse(request.drop_guests)).guests) if request.drop_guests else ()
+        map(sid_of, match_guests(cluster, parse(request.drop_guests)).guests) if request.drop_guests else ()
     )
 
 
@@ -176,7 +176,7 @@ def has_resource_affinity(view: HaModel, guests: Collection[str]) -> bool:
 
 
 def requested_nodes(
-    facts: Cluster, request: RuleRequest, *, equal_priority: bool = False, negative: bool = False
+    cluster: Cluster, request: RuleRequest, *, equal_priority: bool = False, negative: bool = False
 ) -> tuple[tuple[str, int], ...]:
     """Return the nodes that the rule or group must list, with their priorities.
 
@@ -185,29 +185,29 @@ def requested_nodes(
         negative: whether the avoided nodes can be listed in a negative rule. If not, all other nodes are listed.
     """
     if request.avoid:
-        avoided = resolve_node_names(facts, request.avoid)
-        others = set(_cluster_nodes(facts).values()).difference(avoided)
+        avoided = resolve_node_names(cluster, request.avoid)
+        others = set(_cluster_nodes(cluster).values()).difference(avoided)
         if not others:
             raise UsageError("--avoid excludes every node of the cluster", hint="allow at least one node")
         return tuple((node, 0) for node in sorted(avoided if negative else others))
     priorities: dict[str, int] = {}
     for priority, names in enumerate(reversed(request.prefer), 1):
         priorities |= dict.fromkeys(
-            resolve_node_names(facts, names), 0 if equal_priority or len(request.prefer) == 1 else priority
+            resolve_node_names(cluster, names), 0 if equal_priority or len(request.prefer) == 1 else priority
         )
     return tuple(sorted(priorities.items()))
 
 
-def _cluster_nodes(facts: Cluster) -> dict[str, str]:
+def _cluster_nodes(cluster: Cluster) -> dict[str, str]:
     """Map both names of each node, in hosts.toml and in the cluster, to its name in the cluster."""
-    names = facts.names
-    peers = [peer.name for peer in facts.membership.peers] or list(names.cluster_names)
+    names = cluster.names
+    peers = [peer.name for peer in cluster.membership.peers] or list(names.cluster_names)
     return {alias: names.in_cluster(peer) for peer in peers for alias in (names.in_cluster(peer), peer)}
 
 
-def resolve_node_names(facts: Cluster, names: Sequence[str]) -> list[str]:
+def resolve_node_names(cluster: Cluster, names: Sequence[str]) -> list[str]:
     """Return the cluster's names for these nodes. Raise UsageError for a node that is not in the cluster."""
-    nodes = _cluster_nodes(facts)
+    nodes = _cluster_nodes(cluster)
     unknown = [name for name in names if name not in nodes]
     if unknown:
         raise UsageError(
@@ -216,6 +216,6 @@ def resolve_node_names(facts: Cluster, names: Sequence[str]) -> list[str]:
     return [nodes[name] for name in names]
 
 
-def _all_support_negative_rules(facts: Cluster) -> bool:
-    peers = {peer.name for peer in facts.membership.peers}
-    return all(pve_release(node) >= NEGATIVE_RULES_SINCE for node in facts.nodes if node.name in peers)
+def _all_support_negative_rules(cluster: Cluster) -> bool:
+    peers = {peer.name for peer in cluster.membership.peers}
+    return all(pve_release(node) >= NEGATIVE_RULES_SINCE for node in cluster.nodes if node.name in peers)

@@ -87,9 +87,9 @@ def _nodes(nodes: tuple[tuple[str, int | None], ...]) -> tuple[tuple[str, int], 
     return tuple(sorted((node, priority or 0) for node, priority in nodes))
 
 
-def with_rules(facts: Cluster, view: HaModel, changes: Mapping[str, RuleSettings | None]) -> HaModel:
+def with_rules(cluster: Cluster, view: HaModel, changes: Mapping[str, RuleSettings | None]) -> HaModel:
     """Return the HA model with these rules added or replaced. None removes the rule of that name."""
-    names = facts.names
+    names = cluster.names
     kept = tuple(rule for rule in view.rules.value if rule.id not in changes)
     new = (_to_ha_rule(name, settings, names) for name, settings in changes.items() if settings)
     return replace(view, rules=view.rules.with_value((*kept, *new)))
@@ -110,13 +110,13 @@ def _to_ha_rule(name: str, settings: RuleSettings, names: NodeNames) -> HaRule:
 
 
 def with_group(
-    facts: Cluster, view: HaModel, name: str, settings: RuleSettings | None, guests: Mapping[str, str]
+    cluster: Cluster, view: HaModel, name: str, settings: RuleSettings | None, guests: Mapping[str, str]
 ) -> HaModel:
     """Return the HA model with the group *name* set to *settings*, or removed if that is None.
 
     *guests* maps resource IDs to their new group. An empty name removes the resource from its group.
     """
-    names = facts.names
+    names = cluster.names
     others = {key: group for key, group in view.groups.value.items() if key != name}
     if settings:
         options = dict(settings.options)

@@ -45,13 +45,13 @@ _CRM_REACTION_SECONDS = 15.0
 
 
 def has_rule_settings(
-    facts: Cluster, *, name: str, wanted: RuleSettings | None, group: bool, replaced: str | None = None
+    cluster: Cluster, *, name: str, wanted: RuleSettings | None, group: bool, replaced: str | None = None
 ) -> Verdict:
     """Check that the rule or group has the *wanted* settings or, if *wanted* is None, that it does not exist.
 
     *replaced* is the comment that the rule or group had before the change.
     """
-    view = facts.ha
+    view = cluster.ha
     try:
         current = (configured_groups if group else configured_rules)(
             view, wanted.comment if wanted else "", replaced
@@ -66,9 +66,9 @@ def has_rule_settings(
     return unmet(f"{label} exists" if wanted is None else f"{label} is currently set to: {describe_rule(current)}")
 
 
-def is_rule_applied(facts: Cluster, *, name: str) -> Verdict:
+def is_rule_applied(cluster: Cluster, *, name: str) -> Verdict:
     """Check that the CRM does not drop the rule, as it does with an enabled rule that conflicts with another."""
-    all_rules, dropped, _ = resolve_rules(facts.ha)
+    all_rules, dropped, _ = resolve_rules(cluster.ha)
     for rule in all_rules:
         if rule.kind is not RuleKind.GROUP and rule.name == name and rule.key in dropped:
             return unmet(f"the CRM ignores HA rule {name}: {dropped[rule.key][0]}")
@@ -130,7 +130,7 @@ class RuleChange:
     unmanaged: tuple[str, ...] = field(metadata=stored_as("strange"))
 
 
-def rule_changes_for_removal(facts: Cluster, view: HaModel, sids: Collection[str]) -> tuple[RuleChange, ...]:
+def rule_changes_for_removal(cluster: Cluster, view: HaModel, sids: Collection[str]) -> tuple[RuleChange, ...]:
     """Return the changes to the rules that are needed when the resources in *sids* are removed from HA.
 
     A rule with too few remaining resources is removed. A rule that the CRM would drop is left unchanged, because
@@ -145,7 +145,7 @@ def rule_changes_for_removal(facts: Cluster, view: HaModel, sids: Collection[str
             after = replace(before, guests=remaining) if len(remaining) >= _MIN_RESOURCES.get(before.type, 1) else None
             unmanaged = tuple(sid for sid in before.guests if sid not in view.resources.value)
             changes.append(RuleChange(name, before, after, unmanaged))
-    _, dropped, _ = resolve_rules(with_rules(facts, view, {rule.name: rule.after for rule in changes}))
+    _, dropped, _ = resolve_rules(with_rules(cluster, view, {rule.name: rule.after for rule in changes}))
     names = {name for kind, name in dropped if kind is not RuleKind.GROUP}
     kept = (rule for rule in changes if rule.name not in names)
     return tuple(sorted(kept, key=lambda rule: (rule.before.type != RuleKind.RESOURCE_AFFINITY, rule.name)))
@@ -175,8 +175,8 @@ def _revert(
     return Revert.on_undo(change_rule_step(name, after, restored, through=through, unmanaged=unmanaged, is_undo=True))
 
 
-def _with_settings(facts: Cluster, ha: HaModel, *, name: str, settings: RuleSettings | None, group: bool) -> HaModel:
-    return with_group(facts, ha, name, settings, {}) if group else with_rules(facts, ha, {name: settings})
+def _with_settings(cluster: Cluster, ha: HaModel, *, name: str, settings: RuleSettings | None, group: bool) -> HaModel:
+    return with_group(cluster, ha, name, settings, {}) if group else with_rules(cluster, ha, {name: settings})
 
 
 def _argv(
@@ -230,10 +230,10 @@ def _describe_nodes(settings: RuleSettings) -> str:
     return ", then ".join(" or ".join(classes[priority]) for priority in sorted(classes, reverse=True))
 
 
-def promises_for_moves(facts: Cluster, moves: Sequence[GuestMove]) -> tuple[GuestPromise, ...]:
+def promises_for_moves(cluster: Cluster, moves: Sequence[GuestMove]) -> tuple[GuestPromise, ...]:
     """Promise that the guests which the plan moves are running afterwards. HA chooses the node."""
     moving = {move.guest for move in moves if move.target and move.starts}
-    guests = facts.guests
+    guests = cluster.guests
     return tuple(GuestPromise(guest.vmid, guest.type, running=True) for guest in guests if guest.vmid in moving)
 
 

@@ -75,17 +75,17 @@ def has_saved_states(view: HaModel) -> bool:
     return view.files is not None and SAVED_STATES_FILE in view.files.present
 
 
-def are_states_restored(facts: Cluster) -> Verdict:
+def are_states_restored(cluster: Cluster) -> Verdict:
     """Check that the saved requested states have been restored."""
-    view = facts.ha
+    view = cluster.ha
     if view.files is None:
         return unmet("the HA configuration (/etc/pve/ha) could not be read on any node")
     return unmet("the HA resources are still set to ignored") if has_saved_states(view) else MET
 
 
-def are_all_resources_ignored(facts: Cluster) -> Verdict:
+def are_all_resources_ignored(cluster: Cluster) -> Verdict:
     """Check that every resource is set to ``ignored``, except those in state ``error``, which reject the change."""
-    view = facts.ha
+    view = cluster.ha
 
     in_error = {service.sid for service in view.services.values() if service.state == "error"}
     pending = next(

@@ -17,9 +17,9 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, failed_permanently
 
 
-def started_by_armed_ha(facts: Cluster) -> set[int]:
+def started_by_armed_ha(cluster: Cluster) -> set[int]:
     """Return the guests that HA may start once it is armed. A hold has replaced the saved state of its guest."""
-    ha, held = facts.ha, held_guests(facts).or_else({})
+    ha, held = cluster.ha, held_guests(cluster).or_else({})
     left_ignored = [sid for sid, resource in ha.resources.value.items() if resource.vmid in held]
     resources = armed_model(ha, left_ignored).resources.value
     return {resource.vmid for resource in resources.values() if settings_of(resource).state == STARTED}
@@ -29,18 +29,18 @@ def with_standby_gate(step: ActionStep, observe: Callable[[Reads], Cluster], acc
     """Return *step* so that it is refused if it starts a guest that a standby has taken over since the plan."""
     if not step.id.startswith(("up/", "ha/arm")):
         return step
-    facts = observe(standby.READS | {HA})
+    cluster = observe(standby.READS | {HA})
     # An unreadable standby would cost each gate a connection timeout, and the plan has stated that doubt.
-    if set(facts.standbys) <= standby.unread_standbys(facts).keys():
+    if set(cluster.standbys) <= standby.unread_standbys(cluster).keys():
         return step
-    vmids = frozenset({target.vmid for target in step.targets} or started_by_armed_ha(facts))
+    vmids = frozenset({target.vmid for target in step.targets} or started_by_armed_ha(cluster))
     check = partial(standbys_allow_start, vmids=vmids, accepted=frozenset(accepted))
     return step.with_gate(check, reads=standby.READS)
 
 
-def standbys_allow_start(facts: Cluster, *, vmids: frozenset[int], accepted: frozenset[str]) -> Verdict:
+def standbys_allow_start(cluster: Cluster, *, vmids: frozenset[int], accepted: frozenset[str]) -> Verdict:
     """Check that no standby runs one of the guests or has its newer data, unless that risk is *accepted*."""
-    for finding in standby.start_findings(facts, vmids, unread_is_note=True):
+    for finding in standby.start_findings(cluster, vmids, unread_is_note=True):
         if finding.severity is not Severity.INFO and f"{finding.code}:{finding.subject}" not in accepted:
             return failed_permanently(f"{finding.message} ({finding.code})")
     return MET

@@ -33,16 +33,18 @@ _GUEST_SECTIONS = (GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG)
 def ha_status(fleet: Fleet, text: str = ALL_GUESTS) -> HaReport:
     """Return the report of ``ha.status`` for the guests that the selector *text* selects."""
     selector = parse(text)
-    facts = fleet.facts(HA, HA_HISTORY, UNIT_JOURNALS, ISOLATION, ROOT_DISK, DATABASE_ERROR, *_GUEST_SECTIONS)
-    report = ha_status_report(facts)
-    return report if selector.text == ALL_GUESTS else limit_to_guests(report, facts, selector)
+    cluster = fleet.facts(HA, HA_HISTORY, UNIT_JOURNALS, ISOLATION, ROOT_DISK, DATABASE_ERROR, *_GUEST_SECTIONS)
+    report = ha_status_report(cluster)
+    return report if selector.text == ALL_GUESTS else limit_to_guests(report, cluster, selector)
 
 
-def ha_status_report(facts: Cluster) -> HaReport:
-    """Build the report of ``ha.status`` from *facts*, including the best-practice findings."""
-    report, members = ha_report(facts), facts.membership
-    ha = facts.ha
-    cover = coverage_findings(facts.replication, ha, allowed_nodes_by_sid(ha), facts.cluster or facts.here or "cluster")
+def ha_status_report(cluster: Cluster) -> HaReport:
+    """Build the report of ``ha.status`` from *cluster*, including the best-practice findings."""
+    report, members = ha_report(cluster), cluster.membership
+    ha = cluster.ha
+    cover = coverage_findings(
+        cluster.replication, ha, allowed_nodes_by_sid(ha), cluster.name or cluster.here or "cluster"
+    )
     about_disks = [finding for finding in cover if finding.code in (HA_NODE_WITHOUT_REPLICA, SHARING_NOT_CHECKED)]
-    findings = [*report.findings, *stopped_ha_guest_findings(facts), *best_practice_findings(facts, members)]
-    return replace(report, **common_fields(facts, [*findings, *about_disks]))
+    findings = [*report.findings, *stopped_ha_guest_findings(cluster), *best_practice_findings(cluster, members)]
+    return replace(report, **common_fields(cluster, [*findings, *about_disks]))

@@ -52,7 +52,7 @@ _HA_IS_STARTING = "its HA services are not ready yet"
 _UNBLOCK_FIRST = (remark(f"The CRM is blocked. Follow the fix of {NO_CRM_MASTER.code}"),)
 
 
-def manager_findings(facts: Cluster, view: HaModel, subject: str) -> Iterator[Finding]:
+def manager_findings(cluster: Cluster, view: HaModel, subject: str) -> Iterator[Finding]:
     """Yield findings for a missing master, disarmed HA, a stalled command queue and a timestamp in the future.
 
     Without quorum the CRM cannot update its status, so an outdated status is not reported then. A standalone node
@@ -64,10 +64,10 @@ def manager_findings(facts: Cluster, view: HaModel, subject: str) -> Iterator[Fi
     queued = [f"queued CRM command: {line}" for line in queue.lines] if queue else []
     has_managed_resources = any(resource.state != "ignored" for resource in view.resources.or_else({}).values())
     stopped = is_disarmed_by_stopping(view)
-    is_quorate = view.quorate or facts.is_standalone
+    is_quorate = view.quorate or cluster.is_standalone
     lacks_master = has_managed_resources and state in (ManagerState.SILENT, ManagerState.NONE)
-    if is_quorate and lacks_master and not stopped and (booting := _nodes_with_booting_crm(facts, view)):
-        yield from (just_booted_finding(facts.node(name), _HA_IS_STARTING) for name in booting)
+    if is_quorate and lacks_master and not stopped and (booting := _nodes_with_booting_crm(cluster, view)):
+        yield from (just_booted_finding(cluster.node(name), _HA_IS_STARTING) for name in booting)
     elif is_quorate and lacks_master and not stopped:
         age = view.manager_age or 0.0
         message = "the cluster has no CRM master"
@@ -75,7 +75,7 @@ def manager_findings(facts: Cluster, view: HaModel, subject: str) -> Iterator[Fi
             message = f"the CRM master on {master} has not updated its status for {age:.0f} s"
         crms = {lrm.name: lrm.units.crm for lrm in view.lrms if lrm.units}
         evidence = [f"{name}: pve-ha-crm is {crm}" for name, crm in crms.items() if crm is not ServiceState.RUNNING]
-        fix = _start_crm_fix(facts, view)
+        fix = _start_crm_fix(cluster, view)
         if blocking := blocking_resources(view):
             fix = tuple(unblocking_steps(view, blocking))
             evidence += [_wrong_node_text(sid, node, view.services[sid].node) for sid, node in blocking.items()]
@@ -96,30 +96,30 @@ def manager_findings(facts: Cluster, view: HaModel, subject: str) -> Iterator[Fi
         yield HA_STATUS_DATED_IN_FUTURE.finding(master, message)
 
 
-def _nodes_with_booting_crm(facts: Cluster, view: HaModel) -> list[str]:
+def _nodes_with_booting_crm(cluster: Cluster, view: HaModel) -> list[str]:
     """Return the nodes whose boot explains that no CRM is the master: the old master, or else all members."""
     members = [lrm for lrm in view.lrms if lrm.member is not False]
     candidates = [lrm for lrm in members if view.manager and lrm.name == view.manager.master_node] or members
-    are_booting = all(_is_starting_after_boot(facts, node, CRM, view.manager_age) for node in candidates)
+    are_booting = all(_is_starting_after_boot(cluster, node, CRM, view.manager_age) for node in candidates)
     return [node.name for node in candidates] if are_booting and not blocking_resources(view) else []
 
 
-def _is_starting_after_boot(facts: Cluster, ha_node: HaNode, unit: str, status_age: float | None) -> bool:
+def _is_starting_after_boot(cluster: Cluster, ha_node: HaNode, unit: str, status_age: float | None) -> bool:
     """Check that the CRM or LRM is coming up after a boot, and that its last status is from before that boot."""
-    node = facts.node(ha_node.name)
+    node = cluster.node(ha_node.name)
     if ha_node.units is None or stopped_units(ha_node, WATCHDOG_MUX) or not may_be_booting(node, unit):
         return False
     return status_age is None or status_age > node.machine.value.uptime
 
 
-def _start_crm_fix(facts: Cluster, view: HaModel) -> Fix:
+def _start_crm_fix(cluster: Cluster, view: HaModel) -> Fix:
     """Return the fix that lets a member become the CRM master, preferably one whose watchdog-mux is running."""
     down = [node for node in view.lrms if node.member and stopped_units(node, WATCHDOG_MUX, CRM)]
     down.sort(key=lambda node: len(stopped_units(node, WATCHDOG_MUX)))
-    return next(filter(None, (start_services_fix(facts, view, node) for node in down)), ())
+    return next(filter(None, (start_services_fix(cluster, view, node) for node in down)), ())
 
 
-def lrm_findings(facts: Cluster, view: HaModel) -> Iterator[Finding]:
+def lrm_findings(cluster: Cluster, view: HaModel) -> Iterator[Finding]:
     """Yield the findings about each node's LRM, watchdog and HA services, and one for each node in maintenance."""
     rows = {row.name: row for row in node_rows(view)}
     unread = {name for name, seen in view.files.lrms if seen.problem} if view.files else set()
@@ -129,19 +129,19 @@ def lrm_findings(facts: Cluster, view: HaModel) -> Iterator[Finding]:
             message = f"{lrm.name} is not quorate and its watchdog is armed: the node is about to reset itself"
             yield WATCHDOG_WITHOUT_QUORUM.finding(lrm.name, message, ["/run/watchdog-mux.active exists"])
         if row.maintenance not in (None, Maintenance.NO, Maintenance.LEAVING):
-            yield _maintenance_finding(facts, lrm, row)
+            yield _maintenance_finding(cluster, lrm, row)
         is_quorate_member = view.quorate and lrm.member and lrm.quorate is not False
-        is_standalone = facts.is_standalone and lrm.name == facts.nodes[0].name
+        is_standalone = cluster.is_standalone and lrm.name == cluster.nodes[0].name
         if view.has_resources and (is_quorate_member or is_standalone) and not is_disarmed_by_stopping(view):
-            fix = start_services_fix(facts, view, lrm)
-            if not lrm.is_fresh and _is_starting_after_boot(facts, lrm, LRM, lrm.age):
-                yield just_booted_finding(facts.node(lrm.name), _HA_IS_STARTING)
+            fix = start_services_fix(cluster, view, lrm)
+            if not lrm.is_fresh and _is_starting_after_boot(cluster, lrm, LRM, lrm.age):
+                yield just_booted_finding(cluster.node(lrm.name), _HA_IS_STARTING)
             elif lrm.name not in unread:
                 yield from _lrm_status_findings(lrm, row, fix if stopped_units(lrm, WATCHDOG_MUX, LRM) else ())
             yield from _daemon_findings(lrm, fix)
 
 
-def _maintenance_finding(facts: Cluster, lrm: HaNode, row: HaNodeRow) -> Finding:
+def _maintenance_finding(cluster: Cluster, lrm: HaNode, row: HaNodeRow) -> Finding:
     descriptions = {
         Maintenance.REQUESTED: "has been asked to enter maintenance mode, but its LRM has not done so yet",
         Maintenance.DRAINING: "is in maintenance mode, but is not drained yet",
@@ -151,7 +151,7 @@ def _maintenance_finding(facts: Cluster, lrm: HaNode, row: HaNodeRow) -> Finding
     if lrm.watchdog and lrm.watchdog.armed:
         evidence.append("the watchdog is armed")
     description = descriptions[row.maintenance or Maintenance.REQUESTED]
-    if facts.is_config_only:
+    if cluster.is_config_only:
         description = "is set to maintenance mode"
     elif lrm.status and lrm.status.mode == "maintenance" and not lrm.is_fresh:
         description = "is in maintenance mode, and its LRM is unresponsive"

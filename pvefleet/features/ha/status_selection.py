@@ -13,16 +13,16 @@ from pvefleet.features.reporting.fields import common_fields
 from pvefleet.model.cluster import Cluster
 
 
-def limit_to_guests(report: HaReport, facts: Cluster, selector: Selector) -> HaReport:
+def limit_to_guests(report: HaReport, cluster: Cluster, selector: Selector) -> HaReport:
     """Return *report* without the resources, rules, groups and findings that concern only other guests.
 
     The summary, the nodes and the findings about HA as a whole remain, because every resource depends on them.
     """
-    inventory = facts.guest_inventory
+    inventory = cluster.guest_inventory
     # If no node returned a guest list, the selector is not at fault. The findings explain the empty result.
     if not inventory.known and not inventory.guests:
         return report
-    selection = select(selector, selector_scope(facts, inventory))
+    selection = select(selector, selector_scope(cluster, inventory))
     vmids = frozenset(selection.vmids)
     services = tuple(row for row in report.services if row.vmid in vmids)
     sids = {row.sid for row in services}
@@ -34,6 +34,6 @@ def limit_to_guests(report: HaReport, facts: Cluster, selector: Selector) -> HaR
         return others.issuperset(finding.affected or (finding.subject,))
 
     findings = [finding for finding in report.findings if not concerns_only_others(finding)]
-    findings += uncertain_match_findings(facts, selection)
-    fields = common_fields(facts, findings, timeouts_reported=True)
+    findings += uncertain_match_findings(cluster, selection)
+    fields = common_fields(cluster, findings, timeouts_reported=True)
     return replace(report, services=services, rules=rules, groups=groups, **fields)

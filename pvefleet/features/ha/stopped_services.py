@@ -42,17 +42,17 @@ def why_lrm_cannot_act(view: HaModel, name: str) -> str:
     return next((f"{unit} is {state} on {name}" for unit, state in stopped.items()), "")
 
 
-def start_services_fix(facts: Cluster, view: HaModel, node: HaNode) -> Fix:
+def start_services_fix(cluster: Cluster, view: HaModel, node: HaNode) -> Fix:
     """Return the fix that starts the stopped HA services of *node* in the right order; empty if that cannot help.
 
     While HA is disarmed, the LRM is left to ``ha.arm``, which has pre-checks.
     """
     is_disarmed = view.manager is not None and view.manager.disarm is not None
     units = " ".join(stopped_units(node, WATCHDOG_MUX, CRM, *(() if is_disarmed else (LRM,))))
-    if not units or not is_pmxcfs_writable(facts, node=node.name).met:
+    if not units or not is_pmxcfs_writable(cluster, node=node.name).met:
         return ()
     name, start = node.name, f"systemctl start {units}"
-    if WATCHDOG_MUX not in units or not _has_logged(facts, name, _BUSY):
+    if WATCHDOG_MUX not in units or not _has_logged(cluster, name, _BUSY):
         return (native_step(f"Start the HA services on {name}", start, node=name, effect="starts a unit"),)
     return (
         remark("Another process has opened the watchdog device"),
@@ -69,6 +69,6 @@ def start_services_fix(facts: Cluster, view: HaModel, node: HaNode) -> Fix:
     )
 
 
-def _has_logged(facts: Cluster, name: str, error: str) -> bool:
-    journal = with_advice_facts(facts).node(name)[UNIT_JOURNALS].or_else({}).get(WATCHDOG_MUX, ())
+def _has_logged(cluster: Cluster, name: str, error: str) -> bool:
+    journal = with_advice_facts(cluster).node(name)[UNIT_JOURNALS].or_else({}).get(WATCHDOG_MUX, ())
     return any(error in line for line in failure_lines(journal))

@@ -110,9 +110,9 @@ def with_suspended(view: HaModel, rules: Collection[SuspendedRule], *, suspended
     return view
 
 
-def suspended_rule_findings(facts: Cluster, view: HaModel) -> Iterator[Finding]:
+def suspended_rule_findings(cluster: Cluster, view: HaModel) -> Iterator[Finding]:
     """Yield a finding for each rule or group that a drain has suspended and that has not been restored."""
-    names = facts.names
+    names = cluster.names
     for rule, pve_name in marked_rules(view):
         if is_suspended(view, rule):
             node = names.in_inventory(pve_name)

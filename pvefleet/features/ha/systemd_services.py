@@ -43,18 +43,19 @@ systemctl disable --now pve-ha-crm
 """
 
 
-def all_support_disarm(facts: Cluster) -> bool:
+def all_support_disarm(cluster: Cluster) -> bool:
     """Return whether every responding node supports ``disarm-ha``. Any node may become the master."""
     return all(
-        node.version.or_none and not lacks_disarm_command(node.version.value.version) for node in facts.responding_nodes
+        node.version.or_none and not lacks_disarm_command(node.version.value.version)
+        for node in cluster.responding_nodes
     )
 
 
-def service_stop_order(facts: Cluster) -> tuple[str, ...]:
+def service_stop_order(cluster: Cluster) -> tuple[str, ...]:
     """Return the online nodes in the order in which their HA services are stopped: the master last."""
-    view = facts.ha
+    view = cluster.ha
     master = view.manager.master_node if view.manager else None
-    return tuple(sorted(expected.online_nodes(facts), key=lambda name: (name == master, name)))
+    return tuple(sorted(expected.online_nodes(cluster), key=lambda name: (name == master, name)))
 
 
 def stop_commands(nodes: Sequence[str]) -> tuple[Command, ...]:
@@ -74,19 +75,19 @@ def start_commands(nodes: Sequence[str]) -> tuple[Command, ...]:
     return tuple(Command(node, ("systemctl", "enable", "--now", unit), _COMMAND_TIMEOUT) for unit, node in units)
 
 
-def nodes_with_stopped_lrm(facts: Cluster, view: HaModel) -> tuple[str, ...]:
+def nodes_with_stopped_lrm(cluster: Cluster, view: HaModel) -> tuple[str, ...]:
     """Return the online nodes whose LRM was stopped cleanly."""
-    online = expected.online_nodes(facts)
+    online = expected.online_nodes(cluster)
     return tuple(lrm.name for lrm in view.lrms if lrm.name in online and is_lrm_cleanly_stopped(lrm))
 
 
-def can_stop_ha_services(facts: Cluster, *, offline: Collection[str] = ()) -> Verdict:
+def can_stop_ha_services(cluster: Cluster, *, offline: Collection[str] = ()) -> Verdict:
     """Check that every LRM can stop: the master and all running LRMs update their status. Some may be stopped already.
 
     The command queue must be empty. If a stopping LRM began a queued migration, neither the migration nor the stop
     would finish. The nodes in *offline* are skipped.
     """
-    view = facts.ha
+    view = cluster.ha
     queue = view.files.commands.or_none if view.files else None
     if queue is None:
         return unmet("the CRM command queue could not be read")
@@ -96,9 +97,9 @@ def can_stop_ha_services(facts: Cluster, *, offline: Collection[str] = ()) -> Ve
     unknown = next((lrm.name for lrm in lrms if lrm.units is None), None)
     if unknown:
         return unmet(_unknown_state_message(unknown))
-    stopped_lrms = set(nodes_with_stopped_lrm(facts, view))
+    stopped_lrms = set(nodes_with_stopped_lrm(cluster, view))
     if not stopped_lrms:
-        return cluster_health.is_ha_settled(facts, except_nodes=offline)
+        return cluster_health.is_ha_settled(cluster, except_nodes=offline)
     running_lrms = [lrm for lrm in lrms if lrm.name not in stopped_lrms]
     if running_lrms and not view.has_active_master:
         return unmet(
@@ -108,13 +109,13 @@ def can_stop_ha_services(facts: Cluster, *, offline: Collection[str] = ()) -> Ve
     return unmet(f"the LRM on {unresponsive} is not updating its status") if unresponsive else MET
 
 
-def are_ha_services_stopped(facts: Cluster, *, offline: Collection[str] = ()) -> Verdict:
+def are_ha_services_stopped(cluster: Cluster, *, offline: Collection[str] = ()) -> Verdict:
     """Check that the CRM and LRM are stopped on every node and that no watchdog is armed.
 
     The nodes in *offline* are skipped for as long as they are offline.
     """
-    skipped = set(offline).intersection(cluster_health.offline_and_unreachable(facts)) if offline else ()
-    nodes = [node for node in facts.nodes if node.name not in skipped]
+    skipped = set(offline).intersection(cluster_health.offline_and_unreachable(cluster)) if offline else ()
+    nodes = [node for node in cluster.nodes if node.name not in skipped]
     states = {(unit, node.name): node.service(unit) for unit in (LRM_UNIT, CRM_UNIT) for node in nodes}
     unknown = next((name for (_, name), state in states.items() if not state.is_read), None)
     if unknown:
@@ -122,18 +123,18 @@ def are_ha_services_stopped(facts: Cluster, *, offline: Collection[str] = ()) ->
     for (unit, name), state in states.items():
         if state.value is not ServiceState.STOPPED:
             return unmet(f"{unit} on {name} is {state.value}")
-    armed = [name for name in cluster_health.armed_nodes(facts) if name not in skipped]
-    return unmet(cluster_health.describe_watchdog(facts, armed[0])) if armed else MET
+    armed = [name for name in cluster_health.armed_nodes(cluster) if name not in skipped]
+    return unmet(cluster_health.describe_watchdog(cluster, armed[0])) if armed else MET
 
 
 def _unknown_state_message(node: str) -> str:
     return f"the state of the HA services on {node} is unknown"
 
 
-def are_lrms_active(facts: Cluster) -> Verdict:
+def are_lrms_active(cluster: Cluster) -> Verdict:
     """Check that the LRM is active on every online node. An LRM that is still stopping does not count."""
-    online = expected.online_nodes(facts)
-    for lrm in facts.ha.lrms:
+    online = expected.online_nodes(cluster)
+    for lrm in cluster.ha.lrms:
         if lrm.name in online and lrm.units is None:
             return unmet(_unknown_state_message(lrm.name))
         if lrm.name in online and lrm.units and lrm.units.lrm is not ServiceState.RUNNING:

@@ -56,51 +56,53 @@ class Scenario:
 
 
 def simulate_scenario(
-    facts: Cluster, scenario: Scenario, forecast_failover: ForecastFailover | None = None
+    cluster: Cluster, scenario: Scenario, forecast_failover: ForecastFailover | None = None
 ) -> WhatIfReport:
     """Simulate the scenario. Requires the HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM sections.
 
     Without *forecast_failover*, the guests that HA does not move are listed, but not judged.
     """
-    members = facts.membership
-    current = simulated = ha_model_for_forecast(facts)
-    if facts.responding_nodes and (not current.resources.is_read or not current.available_nodes.is_read):
-        require_read(facts, "ha.files", "quorum", "members")
+    members = cluster.membership
+    current = simulated = ha_model_for_forecast(cluster)
+    if cluster.responding_nodes and (not current.resources.is_read or not current.available_nodes.is_read):
+        require_read(cluster, "ha.files", "quorum", "members")
         raise Refused("the HA resources or the HA node states could not be read")
     lost, drained = (
-        frozenset(map(facts.names.in_inventory, resolve_node_names(facts, names)))
+        frozenset(map(cluster.names.in_inventory, resolve_node_names(cluster, names)))
         for names in (scenario.lost, scenario.drained)
     )
-    findings = [*unreachable_node_findings(facts, members)]
+    findings = [*unreachable_node_findings(cluster, members)]
     rule = ""
     if scenario.rule:
         require_rule_support(current, scenario.rule)
         if scenario.rule in configured_rules(current):
             raise UsageError(f"HA rule {scenario.rule} already exists", hint="choose another name for --add-rule")
-        settings = requested_rule(facts, current, scenario.rule, scenario.rule_request, None)
-        rule, simulated = describe_rule(settings), with_rules(facts, current, {scenario.rule: settings})
+        settings = requested_rule(cluster, current, scenario.rule, scenario.rule_request, None)
+        rule, simulated = describe_rule(settings), with_rules(cluster, current, {scenario.rule: settings})
         findings += conflict_findings(current, simulated, scenario.rule)
-    estimated = estimate.estimate_placement(facts, simulated, lost=lost, drained=drained)
-    outage = outage_of(facts, nodes=lost)
-    quorate = keeps_quorum(facts, lost, has_qdevice=outage.qdevice is None)
-    running = (guest for guest in facts.guests if guest.state is GuestState.RUNNING)
+    estimated = estimate.estimate_placement(cluster, simulated, lost=lost, drained=drained)
+    outage = outage_of(cluster, nodes=lost)
+    quorate = keeps_quorum(cluster, lost, has_qdevice=outage.qdevice is None)
+    running = (guest for guest in cluster.guests if guest.state is GuestState.RUNNING)
     left = [guest for guest in running if sid_of(guest) not in estimated.outcomes]
-    moves = manual_moves(facts, left, lost, drained, forecast_failover) if forecast_failover else {}
-    fates = tuple(_guest_outcomes(facts, simulated, estimated, moves, lost=lost, drained=drained, quorate=quorate))
-    guests = tuple(_with_lost_storages(facts, [fate for fate, _ in fates], outage))
-    if facts.is_config_only:
-        findings.append(live_state_finding(facts))
+    moves = manual_moves(cluster, left, lost, drained, forecast_failover) if forecast_failover else {}
+    fates = tuple(_guest_outcomes(cluster, simulated, estimated, moves, lost=lost, drained=drained, quorate=quorate))
+    guests = tuple(_with_lost_storages(cluster, [fate for fate, _ in fates], outage))
+    if cluster.is_config_only:
+        findings.append(live_state_finding(cluster))
     else:
         findings += doubt_findings({fate.vmid: doubts for fate, doubts in fates}, report=True)
-    findings += host_tuning_findings(facts, {row.vmid: row.target or "" for row in guests if row.target != row.source})
+    findings += host_tuning_findings(
+        cluster, {row.vmid: row.target or "" for row in guests if row.target != row.source}
+    )
     # A saved configuration does not show which guests are running on a node.
-    nodes = () if facts.is_config_only else tuple(_node_outcomes(facts, simulated, guests, lost | drained))
-    findings += _findings(facts, guests, nodes, sorted(lost), outage, quorate=quorate)
-    findings += lost_storage_findings(facts, outage, lost)
+    nodes = () if cluster.is_config_only else tuple(_node_outcomes(cluster, simulated, guests, lost | drained))
+    findings += _findings(cluster, guests, nodes, sorted(lost), outage, quorate=quorate)
+    findings += lost_storage_findings(cluster, outage, lost)
     blocked = [guest for guest in left if (move := moves.get(guest.vmid)) and move.obstacles and not move.doubts]
     findings += blocked_move_findings(blocked, lost)
     return WhatIfReport(
-        **common_fields(facts, findings),
+        **common_fields(cluster, findings),
         lost=tuple(sorted(lost)),
         drained=tuple(sorted(drained)),
         rule=rule,
@@ -112,7 +114,7 @@ def simulate_scenario(
 
 
 def _guest_outcomes(
-    facts: Cluster,
+    cluster: Cluster,
     ha: HaModel,
     estimated: Estimate,
     moves: Mapping[int, ManualMove],
@@ -121,7 +123,7 @@ def _guest_outcomes(
     drained: frozenset[str],
     quorate: bool,
 ) -> Iterator[tuple[GuestForecast, tuple[Doubt, ...]]]:
-    for guest in facts.guests:
+    for guest in cluster.guests:
         outcome = estimated.outcomes.get(sid_of(guest))
         if outcome is None and guest.node not in lost | drained:
             continue
@@ -132,7 +134,7 @@ def _guest_outcomes(
             fate = PredictedOutcome(
                 OutcomeKind.STUCK, guest.node, "", runs=False, reason="HA starts no guests without quorum"
             )
-        elif outcome and (fit := estimate.check_target_fit(facts, guest, outcome)).obstacles:
+        elif outcome and (fit := estimate.check_target_fit(cluster, guest, outcome)).obstacles:
             fate = estimate.outcome_of_failed_move(guest, outcome, fit)
         elif outcome:
             doubts = fit.doubts
@@ -151,11 +153,11 @@ def _guest_outcomes(
         yield row, doubts
 
 
-def _with_lost_storages(facts: Cluster, rows: Sequence[GuestForecast], outage: Outage) -> Iterator[GuestForecast]:
+def _with_lost_storages(cluster: Cluster, rows: Sequence[GuestForecast], outage: Outage) -> Iterator[GuestForecast]:
     """Yield *rows*, corrected for the guests that have a disk on a storage whose provider goes down."""
     recovered = {row.vmid for row in rows if row.fate is OutcomeKind.RECOVERED and row.runs}
     for row in rows:
-        storages = outage.storages_of(facts.guests_by_vmid[row.vmid])
+        storages = outage.storages_of(cluster.guests_by_vmid[row.vmid])
         if not storages or row.fate is OutcomeKind.STUCK:
             yield row
             continue
@@ -176,12 +178,12 @@ def _non_ha_outcome(guest: Guest, move: ManualMove | None, *, is_lost: bool) -> 
 
 
 def _node_outcomes(
-    facts: Cluster, ha: HaModel, guests: Sequence[GuestForecast], unavailable: frozenset[str]
+    cluster: Cluster, ha: HaModel, guests: Sequence[GuestForecast], unavailable: frozenset[str]
 ) -> Iterator[NodeForecast]:
-    known = {sid_of(guest): guest for guest in facts.guests}
+    known = {sid_of(guest): guest for guest in cluster.guests}
     running = {sid for sid, guest in known.items() if guest.state is GuestState.RUNNING}
     before = Counter(known[sid].node for sid in running)
-    memory = {node.name: node.hardware.or_none for node in facts.responding_nodes if node.has(ROOM)}
+    memory = {node.name: node.hardware.or_none for node in cluster.responding_nodes if node.has(ROOM)}
     arrivals: Counter[str] = Counter()
     departures: Counter[str] = Counter()
     arriving: Counter[str] = Counter()
@@ -207,7 +209,7 @@ def _node_outcomes(
 
 
 def _findings(
-    facts: Cluster,
+    cluster: Cluster,
     guests: Sequence[GuestForecast],
     nodes: Sequence[NodeForecast],
     lost: Sequence[str],
@@ -215,11 +217,11 @@ def _findings(
     *,
     quorate: bool,
 ) -> Iterator[Finding]:
-    subject = facts.cluster or "cluster"
+    subject = cluster.name or "cluster"
     if not quorate:
         names = ", ".join(lost)
         message = f"without {names}, the remaining nodes would lose quorum" if lost else "the cluster is not quorate"
-        evidence, fix = explain_lost_quorum(facts, outage, lost)
+        evidence, fix = explain_lost_quorum(cluster, outage, lost)
         yield REMAINING_NODES_LOSE_QUORUM.finding(subject, message, evidence, fix=fix)
         return
     stuck = [guest for guest in guests if guest.fate is OutcomeKind.STUCK]

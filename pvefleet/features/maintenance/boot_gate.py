@@ -24,14 +24,14 @@ READS = checks.READS
 _GATE_TIMEOUT = 120.0
 
 
-def findings(facts: Cluster, nodes: Collection[str]) -> Iterator[Finding]:
+def findings(cluster: Cluster, nodes: Collection[str]) -> Iterator[Finding]:
     """Yield the findings about the next boot of *nodes*. Certain failures and timeouts are acceptable, so they block.
 
     The guests are left out, because a reboot by pvefleet brings them back.
     """
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         if node.name in nodes:
-            outcomes = checks.boot_checks(facts, node)
+            outcomes = checks.boot_checks(cluster, node)
             yield from checks.findings_of(outcomes)
             yield from _unread_findings(node, checks.unread_of(outcomes))
 
@@ -47,12 +47,12 @@ def _unread_findings(node: ClusterNode, unread: Sequence[Seen[Any]]) -> Iterator
         yield replace(finding, severity=Severity.WARNING, acceptable=False)
 
 
-def has_no_known_boot_failure(facts: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
+def has_no_known_boot_failure(cluster: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
     """Check that the next boot of *node* has no certain failure that the operator has not accepted."""
-    polled = facts.responding_node(node)
+    polled = cluster.responding_node(node)
     if polled is None or not polled.sections >= READS:
         return unmet(f"the boot configuration of {node} could not be read")
-    blocking = _blocking_findings(facts, node, accepted)
+    blocking = _blocking_findings(cluster, node, accepted)
     if not blocking:
         return MET
     why = "; ".join(finding.message for finding in blocking.values())
@@ -62,17 +62,17 @@ def has_no_known_boot_failure(facts: Cluster, *, node: str, accepted: Sequence[s
     return Verdict(False, why, final=is_certain, blocker=blocker)
 
 
-def _blocking_findings(facts: Cluster, node: str, accepted: Sequence[str]) -> dict[str, Finding]:
+def _blocking_findings(cluster: Cluster, node: str, accepted: Sequence[str]) -> dict[str, Finding]:
     """Return the findings that stop a reboot of *node*, by their ``CODE:SUBJECT``."""
     blocking = {}
-    for finding in findings(facts, (node,)):
+    for finding in findings(cluster, (node,)):
         risk = f"{finding.code}:{finding.subject}"
         if finding.acceptable and risk not in accepted:
             blocking[risk] = finding
     return blocking
 
 
-def _fix(_facts: Cluster, *, node: str, risks: Sequence[str]) -> Fix:
+def _fix(_cluster: Cluster, *, node: str, risks: Sequence[str]) -> Fix:
     accept = accept_step(*risks, condition=f"To reboot {node} without a fix")
     return (
         replace(accept, text=f"{accept.text} to run.resume"),
@@ -96,8 +96,8 @@ def check_step(node: str, accepted: Sequence[str]) -> VerificationStep:
     )
 
 
-def _remaining_risks(facts: Cluster, *, node: str) -> str:
-    return "; ".join(f"note: {finding.message} ({finding.code})" for finding in findings(facts, (node,)))
+def _remaining_risks(cluster: Cluster, *, node: str) -> str:
+    return "; ".join(f"note: {finding.message} ({finding.code})" for finding in findings(cluster, (node,)))
 
 
 def problems_after_upgrade(outcome: Outcome[Any], nodes: Collection[str]) -> Iterator[tuple[str, Finding]]:

@@ -63,68 +63,68 @@ class CephBefore:
     through: tuple[str, ...] = field(compare=False)
 
 
-def findings(facts: Cluster, nodes: Sequence[str]) -> Iterator[Finding]:
+def findings(cluster: Cluster, nodes: Sequence[str]) -> Iterator[Finding]:
     """Yield Ceph's objections to taking *nodes* down one at a time, and the nodes for which Ceph gives no answer."""
-    yield from ceph_health.noout_findings(facts)
+    yield from ceph_health.noout_findings(cluster)
     for node in nodes:
         known, verdict = (
-            ceph_health.has_ok_to_stop_answer(facts, node=node),
-            ceph_health.is_stop_not_refused(facts, node=node),
+            ceph_health.has_ok_to_stop_answer(cluster, node=node),
+            ceph_health.is_stop_not_refused(cluster, node=node),
         )
         if not verdict.met:
             yield CEPH_NEEDS_NODE.finding(node, verdict.why)
         elif not known.met:
             message = f"it is unknown whether the Ceph services on {node} can be stopped safely"
-            yield CEPH_STATUS_UNKNOWN.finding(node, message, [ceph_faults.describe_silence(facts) or known.why])
-    dump = ceph_health.status_and_osd_map(facts)[1].or_none
-    if dump and not set(ceph_health.osd_hosts(facts).values()).isdisjoint(nodes):
+            yield CEPH_STATUS_UNKNOWN.finding(node, message, [ceph_faults.describe_silence(cluster) or known.why])
+    dump = ceph_health.status_and_osd_map(cluster)[1].or_none
+    if dump and not set(ceph_health.osd_hosts(cluster).values()).isdisjoint(nodes):
         for pool in (pool for pool in dump.pools if (pool.size, pool.min_size) == (2, 1)):
             message = f"Ceph pool {pool.name} (size 2, min_size 1) runs on a single replica while a node is down"
             yield SINGLE_REPLICA_DURING_OUTAGE.finding(pool.name, message, pool=pool.name)
 
 
-def recovery_findings(facts: Cluster, nodes: Sequence[str]) -> Iterator[Finding]:
+def recovery_findings(cluster: Cluster, nodes: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding if a fault would fail the wait for Ceph after the reboot of the first of *nodes*.
 
     A daemon that is down on the first node is no such fault, because the reboot may repair it. Nothing is added to a
     refusal by Ceph itself.
     """
-    if state_before(facts, nodes) is None:
+    if state_before(cluster, nodes) is None:
         return
-    if all(ceph_health.is_stop_not_refused(facts, node=node).met for node in nodes) and (
-        obstacles := list(_recovery_obstacles(facts, nodes[0]))
+    if all(ceph_health.is_stop_not_refused(cluster, node=node).met for node in nodes) and (
+        obstacles := list(_recovery_obstacles(cluster, nodes[0]))
     ):
         message = f"the run would stop after the reboot of {nodes[0]}, because Ceph is not healthy"
-        yield REBOOT_CANNOT_FINISH.finding(facts.cluster or "cluster", message, obstacles)
+        yield REBOOT_CANNOT_FINISH.finding(cluster.name or "cluster", message, obstacles)
 
 
-def _recovery_obstacles(facts: Cluster, first: str) -> Iterator[str]:
-    seen_status, seen_dump = ceph_health.status_and_osd_map(facts)
+def _recovery_obstacles(cluster: Cluster, first: str) -> Iterator[str]:
+    seen_status, seen_dump = ceph_health.status_and_osd_map(cluster)
     status, dump = seen_status.or_none, seen_dump.or_none
     if status is None or dump is None:
         return
-    returning = [node for node in ceph_faults.down_monitors(facts, status).values() if node == first]
+    returning = [node for node in ceph_faults.down_monitors(cluster, status).values() if node == first]
     if len(status.quorum_names) + len(returning) < status.monitors:
-        yield ceph_health.all_monitors_in_quorum(facts).why
-    is_own_outage = set(ceph_faults.down_osds(facts).values()) == {first}
-    if not (pgs := ceph_health.all_pgs_clean(facts, tolerated=_OUTAGE_STATES if is_own_outage else ())).met:
+        yield ceph_health.all_monitors_in_quorum(cluster).why
+    is_own_outage = set(ceph_faults.down_osds(cluster).values()) == {first}
+    if not (pgs := ceph_health.all_pgs_clean(cluster, tolerated=_OUTAGE_STATES if is_own_outage else ())).met:
         yield pgs.why
     if "OSD_FULL" in status.checks:
         yield "a full OSD cannot recover"
     yield from (f"the Ceph {flag} flag is set" for flag in _BLOCKING_FLAGS if flag in dump.flags)
 
 
-def state_before(facts: Cluster, nodes: Collection[str]) -> CephBefore | None:
+def state_before(cluster: Cluster, nodes: Collection[str]) -> CephBefore | None:
     """Return Ceph's state before *nodes* go down; None if they run no Ceph service or Ceph does not respond."""
     if (
-        not any(ceph_health.runs_ceph_daemons(facts, node) for node in nodes)
-        or not ceph_health.is_ceph_responding(facts).met
+        not any(ceph_health.runs_ceph_daemons(cluster, node) for node in nodes)
+        or not ceph_health.is_ceph_responding(cluster).met
     ):
         return None
-    monitors = ceph_health.monitor_nodes(facts)
+    monitors = ceph_health.monitor_nodes(cluster)
     stay = [name for name in monitors if name not in nodes]
-    up = ceph_health.active_osd_ids(facts)
-    return CephBefore(ceph_health.is_noout_set(facts).met, up, tuple(stay[:1] or monitors[:2]))
+    up = ceph_health.active_osd_ids(cluster)
+    return CephBefore(ceph_health.is_noout_set(cluster).met, up, tuple(stay[:1] or monitors[:2]))
 
 
 def with_noout(steps: Iterable[Step], ceph: CephBefore | None, *, by: str) -> tuple[Step, ...]:
@@ -202,9 +202,9 @@ def unset_noout_step(through: Sequence[str], *, when_healthy: bool = False, atom
     )
 
 
-def leftover_noout_nodes(facts: Cluster) -> tuple[str, ...]:
+def leftover_noout_nodes(cluster: Cluster) -> tuple[str, ...]:
     """Return the nodes through which to unset a ``noout`` that an earlier run, such as a shutdown, has left set."""
-    return ceph_health.monitor_nodes(facts)[:2] if any(ceph_health.noout_findings(facts)) else ()
+    return ceph_health.monitor_nodes(cluster)[:2] if any(ceph_health.noout_findings(cluster)) else ()
 
 
 def node_stop_gates(node: str, *, accepted: Collection[str] = ()) -> tuple[Check, ...]:
@@ -216,10 +216,10 @@ def node_stop_gates(node: str, *, accepted: Collection[str] = ()) -> tuple[Check
     return (partial(ceph_can_spare, node=node, accepted=frozenset(accepted)),)
 
 
-def ceph_can_spare(facts: Cluster, *, node: str, accepted: frozenset[str]) -> Verdict:
+def ceph_can_spare(cluster: Cluster, *, node: str, accepted: frozenset[str]) -> Verdict:
     """Check that Ceph reports that it can spare *node*. A missing answer can be accepted, but a refusal cannot."""
-    check = ceph_health.is_stop_not_refused if _accepted(facts, node, accepted) else ceph_health.is_ok_to_stop
-    return check(facts, node=node)
+    check = ceph_health.is_stop_not_refused if _accepted(cluster, node, accepted) else ceph_health.is_ok_to_stop
+    return check(cluster, node=node)
 
 
 def node_return_checks(ceph: CephBefore | None) -> tuple[Check, ...]:
@@ -253,24 +253,24 @@ def recovery_steps(
     )
 
 
-def ceph_has_recovered(facts: Cluster, *, following: tuple[str, str] | None) -> Verdict:
+def ceph_has_recovered(cluster: Cluster, *, following: tuple[str, str] | None) -> Verdict:
     """Check that Ceph has recovered all data, or that the next node has already gone down."""
     if following is not None:
-        seen = next((node.machine.or_none for node in facts.responding_nodes if node.name == following[0]), None)
+        seen = next((node.machine.or_none for node in cluster.responding_nodes if node.name == following[0]), None)
         if seen is None or seen.boot_id != following[1]:
             return MET
-    return ceph_health.all_pgs_clean(facts)
+    return ceph_health.all_pgs_clean(cluster)
 
 
-def _noout_set_if_needed(facts: Cluster, *, node: str, accepted: frozenset[str]) -> Verdict:
+def _noout_set_if_needed(cluster: Cluster, *, node: str, accepted: frozenset[str]) -> Verdict:
     """Check that ``noout`` is set if *node* is known to need it.
 
     :func:`node_stop_gates` decides whether it may go down.
     """
-    needed = ceph_health.runs_ceph_daemons(facts, node) and not _accepted(facts, node, accepted)
-    return ceph_health.is_noout_set(facts) if needed else MET
+    needed = ceph_health.runs_ceph_daemons(cluster, node) and not _accepted(cluster, node, accepted)
+    return ceph_health.is_noout_set(cluster) if needed else MET
 
 
-def _accepted(facts: Cluster, node: str, accepted: frozenset[str]) -> bool:
+def _accepted(cluster: Cluster, node: str, accepted: frozenset[str]) -> bool:
     """Return whether Ceph gives no answer about *node* and the operator has accepted that."""
-    return f"{CEPH_STATUS_UNKNOWN}:{node}" in accepted and not ceph_health.has_ok_to_stop_answer(facts, node=node).met
+    return f"{CEPH_STATUS_UNKNOWN}:{node}" in accepted and not ceph_health.has_ok_to_stop_answer(cluster, node=node).met

@@ -28,15 +28,15 @@ _RETRY_SECONDS = 60
 """HA repeats a failed migration within a few rounds, so an older failure is not from its present attempts."""
 
 
-def crm_stays_idle(facts: Cluster) -> bool:
+def crm_stays_idle(cluster: Cluster) -> bool:
     """Return whether HA is not in use, and a maintenance request cannot or must not wake the CRM.
 
     An old CRM leaves the request queued. A CRM that wakes arms its watchdog, which blocks the outage of a node
     that the other node needs for quorum.
     """
-    releases = [pve_release(node) for node in facts.responding_nodes]
+    releases = [pve_release(node) for node in cluster.responding_nodes]
     all_old = bool(releases) and all(release and release < COMMANDS_WAKE_CRM_SINCE for release in releases)
-    return _is_ha_unused(facts.ha) and (all_old or is_two_node_without_qdevice(facts))
+    return _is_ha_unused(cluster.ha) and (all_old or is_two_node_without_qdevice(cluster))
 
 
 def _is_ha_unused(view: HaModel) -> bool:
@@ -44,9 +44,9 @@ def _is_ha_unused(view: HaModel) -> bool:
     return known and not (view.has_resources or view.has_active_master)
 
 
-def is_not_leaving_maintenance(facts: Cluster, *, node: str) -> Verdict:
+def is_not_leaving_maintenance(cluster: Cluster, *, node: str) -> Verdict:
     """Check that maintenance mode is not about to end. Until it has ended, the CRM ignores a request to enable it."""
-    view = facts.ha
+    view = cluster.ha
     queue = view.files.commands.or_none if view.files else None
     if queue and f"disable-node-maintenance {node}" in queue.lines:
         return unmet(f"the CRM has not yet processed a request to disable maintenance mode on {node}")
@@ -56,14 +56,14 @@ def is_not_leaving_maintenance(facts: Cluster, *, node: str) -> Verdict:
     return MET
 
 
-def in_maintenance(facts: Cluster, *, node: str) -> Verdict:
+def in_maintenance(cluster: Cluster, *, node: str) -> Verdict:
     """Check that maintenance mode is requested, and that both the CRM and the node's LRM have entered it."""
-    view = facts.ha
+    view = cluster.ha
     if view.manager is None:
         return unmet("the CRM status could not be read")
     if node not in view.manager.maintenance_requested:
         return unmet(f"{node} is not in maintenance mode")
-    if not (staying := is_not_leaving_maintenance(facts, node=node)).met:
+    if not (staying := is_not_leaving_maintenance(cluster, node=node)).met:
         return staying
     lrm = next((candidate for candidate in view.lrms if candidate.name == node), None)
     if lrm is None or lrm.status is None or lrm.status.mode != "maintenance":
@@ -72,12 +72,12 @@ def in_maintenance(facts: Cluster, *, node: str) -> Verdict:
     return MET if state == "maintenance" else unmet(f"the CRM still reports the state of {node} as {state}")
 
 
-def ha_guests_have_left(facts: Cluster, *, node: str) -> Verdict:
+def ha_guests_have_left(cluster: Cluster, *, node: str) -> Verdict:
     """Check that all active HA guests have left *node* and are running, and that its watchdog is released.
 
     The watchdog state in ``ha-manager status`` is only inferred, so the node's own state is used.
     """
-    view = facts.ha
+    view = cluster.ha
     released = any(lrm.name == node and lrm.watchdog is not None and not lrm.watchdog.armed for lrm in view.lrms)
     if released and _is_ha_unused(view):
         return MET
@@ -85,17 +85,17 @@ def ha_guests_have_left(facts: Cluster, *, node: str) -> Verdict:
         return blocked(f"maintenance mode on {node} was disabled outside this run")
     active = active_resources_on(view, node)
     for service in active:
-        if errors := repeated_migration_failure(facts, service):
+        if errors := repeated_migration_failure(cluster, service):
             return failed_permanently(
                 f"HA has failed twice to migrate {service.sid} off {node}: {', '.join(errors)}. HA keeps retrying; "
                 f"resume the run when the guest can migrate, or end the maintenance: {PROGRAM} run.clean",
                 undone=True,
             )
-    if stuck := _without_target(facts, view, node, active):
+    if stuck := _without_target(cluster, view, node, active):
         return blocked(f"HA has no node to which it may migrate {stuck} from {node}")
     if active:
         more = f" and {len(active) - _MAX_NAMED} more" if len(active) > _MAX_NAMED else ""
-        remaining = ", ".join(_progress(facts, view, service) for service in active[:_MAX_NAMED])
+        remaining = ", ".join(_progress(cluster, view, service) for service in active[:_MAX_NAMED])
         return unmet(f"HA resources still on {node}: {remaining}{more}")
     row = next((candidate for candidate in node_rows(view) if candidate.name == node), None)
     if row is None or row.maintenance is not Maintenance.DRAINED:
@@ -105,40 +105,40 @@ def ha_guests_have_left(facts: Cluster, *, node: str) -> Verdict:
     return unmet(f"{starting.sid} is being started on {starting.node}") if starting else MET
 
 
-def _without_target(facts: Cluster, view: HaModel, node: str, active: Sequence[ServiceStatus]) -> str:
+def _without_target(cluster: Cluster, view: HaModel, node: str, active: Sequence[ServiceStatus]) -> str:
     """Return an HA resource that its rules keep on *node*, although the node is in maintenance and no node is down."""
     resting = [service.sid for service in active if service.state == "started"]
-    if not (resting and in_maintenance(facts, node=node).met):
+    if not (resting and in_maintenance(cluster, node=node).met):
         return ""
     if not set(view.node_states.values()) <= {"online", "maintenance"}:
         return ""
-    outcomes = estimate_placement(facts, view, drained=frozenset({node})).outcomes
+    outcomes = estimate_placement(cluster, view, drained=frozenset({node})).outcomes
     return next((sid for sid in resting if sid in outcomes and outcomes[sid].kind is OutcomeKind.STUCK), "")
 
 
-def _migration_tasks(facts: Cluster, service: ServiceStatus) -> tuple[list[GuestTask], float]:
+def _migration_tasks(cluster: Cluster, service: ServiceStatus) -> tuple[list[GuestTask], float]:
     """Return the resource's migration tasks on its node, oldest first, and that node's clock. Empty if not read."""
-    recent = facts.node(service.node)[GUEST_TASKS].or_none
+    recent = cluster.node(service.node)[GUEST_TASKS].or_none
     if recent is None:
         return [], 0.0
     vmid = int(service.sid.partition(":")[2])
     return [task for task in recent.tasks if task.vmid == vmid and task.type in _MIGRATION_TASKS], recent.clock
 
 
-def repeated_migration_failure(facts: Cluster, service: ServiceStatus) -> tuple[str, ...]:
+def repeated_migration_failure(cluster: Cluster, service: ServiceStatus) -> tuple[str, ...]:
     """Return the errors of a migration that has just failed for the second time in a row. HA retries without a limit.
 
     An attempt that is running may succeed, for example after the operator has fixed the cause, so it is waited for.
     """
-    tasks, clock = _migration_tasks(facts, service)
+    tasks, clock = _migration_tasks(cluster, service)
     if len(tasks) < 2 or not tasks[-2].errors or clock - (tasks[-1].ended_at or 0) > _RETRY_SECONDS:
         return ()
     return tasks[-1].errors
 
 
-def _progress(facts: Cluster, view: HaModel, service: ServiceStatus) -> str:
+def _progress(cluster: Cluster, view: HaModel, service: ServiceStatus) -> str:
     """Describe an HA resource that has not left the node yet, with its progress."""
-    finished = [task for task in _migration_tasks(facts, service)[0] if task.ended_at is not None]
+    finished = [task for task in _migration_tasks(cluster, service)[0] if task.ended_at is not None]
     if finished and finished[-1].errors:
         return f"{service.sid} (its last migration failed: {', '.join(finished[-1].errors)})"
     lrm = next((candidate for candidate in view.lrms if candidate.name == service.node), None)
@@ -150,12 +150,12 @@ def _progress(facts: Cluster, view: HaModel, service: ServiceStatus) -> str:
     return f"{service.sid} (moving to {service.target})" if service.target else f"{service.sid} ({service.state})"
 
 
-def in_service(facts: Cluster, *, node: str) -> Verdict:
+def in_service(cluster: Cluster, *, node: str) -> Verdict:
     """Check that maintenance mode is not requested and that HA may start guests on *node* again.
 
     For a node that is offline, only the first condition can be checked.
     """
-    view = facts.ha
+    view = cluster.ha
     if view.manager is None:
         return unmet("the CRM status could not be read")
     if node in view.manager.maintenance_requested:
@@ -165,12 +165,12 @@ def in_service(facts: Cluster, *, node: str) -> Verdict:
     return MET if offline or state == "online" else unmet(f"the CRM still reports the state of {node} as {state}")
 
 
-def accepts_guests(facts: Cluster, *, node: str, is_returning: bool = False) -> Verdict:
+def accepts_guests(cluster: Cluster, *, node: str, is_returning: bool = False) -> Verdict:
     """Check that the CRM reports *node* as online and that it is not being drained. This applies to all guests.
 
     *is_returning* means that another lane of the run disables the node's maintenance mode.
     """
-    view = facts.ha
+    view = cluster.ha
     state = view.crm_state_of(node)
     if view.manager is not None and node in view.manager.maintenance_requested:
         why = f"maintenance mode was requested for {node}"
@@ -178,16 +178,16 @@ def accepts_guests(facts: Cluster, *, node: str, is_returning: bool = False) -> 
     return MET if state == "online" else unmet(f"the CRM reports the state of {node} as {state}")
 
 
-def still_fits(facts: Cluster, *, vmid: int, node: str, unverified: bool = False) -> Verdict:
+def still_fits(cluster: Cluster, *, vmid: int, node: str, unverified: bool = False) -> Verdict:
     """Check that the guest can still migrate to *node*, to which other guests may have moved in the meantime."""
-    guest = facts.guests_by_vmid.get(vmid)
+    guest = cluster.guests_by_vmid.get(vmid)
     if guest is None:
         return unmet(f"guest {vmid} was not found in the guest list")
     # A member that hosts.toml does not list may be the node under another name.
-    peers = facts.membership.peers
+    peers = cluster.membership.peers
     if peers and all(peer.listed and peer.name != node for peer in peers):
         return blocked(f"cannot migrate guest {vmid} to {node}: the node has been removed from the cluster")
-    fit = destination(facts, node, MigrationMode.MIGRATE).fit(guest)
+    fit = destination(cluster, node, MigrationMode.MIGRATE).fit(guest)
     if fit.obstacles:
         why = f"cannot migrate guest {vmid} to {node}: {fit.why}"
         return blocked(why) if fit.is_lasting_refusal else unmet(why)
@@ -196,21 +196,21 @@ def still_fits(facts: Cluster, *, vmid: int, node: str, unverified: bool = False
     return MET
 
 
-def is_in_planned_state(facts: Cluster, *, migration: Migration) -> Verdict:
+def is_in_planned_state(cluster: Cluster, *, migration: Migration) -> Verdict:
     """Check that a guest that is about to migrate has not been stopped or started since the plan."""
-    guest = facts.guests_by_vmid.get(migration.vmid)
+    guest = cluster.guests_by_vmid.get(migration.vmid)
     if guest is None or guest.state is GuestState.UNKNOWN:
         return unmet(f"the state of guest {migration.vmid} could not be read")
     if (guest.state is GuestState.RUNNING) == migration.running:
         return MET
     why = f"guest {guest.vmid} has been {'stopped' if migration.running else 'started'} since the plan"
-    marked = marked_guest(facts, node=guest.node, vmid=guest.vmid)
-    if marked is None or lock_holding_tasks(facts, marked):
+    marked = marked_guest(cluster, node=guest.node, vmid=guest.vmid)
+    if marked is None or lock_holding_tasks(cluster, marked):
         return unmet(why)
     return blocked(why, stopped_guests_blocker([guest.vmid] if migration.running else []))
 
 
-def passes_or_guest_left(facts: Cluster, *, checks: tuple[Check, ...], node: str, vmid: int) -> Verdict:
+def passes_or_guest_left(cluster: Cluster, *, checks: tuple[Check, ...], node: str, vmid: int) -> Verdict:
     """Check that *checks* pass, or that HA has moved the guest off *node* by itself. It is then left as it is."""
-    left = gates.no_longer_owns(facts, node=node, vmids=(vmid,))
-    return left if left.met else first_unmet(checks, facts)
+    left = gates.no_longer_owns(cluster, node=node, vmids=(vmid,))
+    return left if left.met else first_unmet(checks, cluster)

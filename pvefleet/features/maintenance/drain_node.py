@@ -60,14 +60,14 @@ class Drain(Procedure[DrainPlan]):
         """The operator's drain options."""
         return DrainOptions(self.stop_rest, self.eject, suspend_rules=self.suspend_rules)
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        yield from drain_findings(facts, self.node, self.drain_options)
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        yield from drain_findings(cluster, self.node, self.drain_options)
 
-    def plan_details(self, premise: DrainPlan | None, facts: Cluster) -> Details:  # noqa: ARG002
-        return Details(guests=plan_rows(facts, (self.node,), self.drain_options))
+    def plan_details(self, premise: DrainPlan | None, cluster: Cluster) -> Details:  # noqa: ARG002
+        return Details(guests=plan_rows(cluster, (self.node,), self.drain_options))
 
-    def premise(self, facts: Cluster) -> DrainPlan:
-        return plan_drain(facts, self.node, guest_verdicts(facts, self.node, self.drain_options))
+    def premise(self, cluster: Cluster) -> DrainPlan:
+        return plan_drain(cluster, self.node, guest_verdicts(cluster, self.node, self.drain_options))
 
     def lanes(self, premise: DrainPlan) -> Iterator[Lane]:
         """Yield the lanes that empty the node, and then verify its guests."""
@@ -100,10 +100,10 @@ class Drain(Procedure[DrainPlan]):
             before = (node_steps.eject_step(media[migration.vmid], node),) if migration.vmid in media else ()
             yield replace(lane, steps=(*before, *lane.steps))
 
-    def impact(self, premise: DrainPlan, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: DrainPlan, cluster: Cluster) -> tuple[str, ...]:
         """Return the downtime of the node's guests."""
         return drain_impact(
-            (premise,), until="node.undrain", stalled=stalled_guests(facts, (premise,), powers_off=False)
+            (premise,), until="node.undrain", stalled=stalled_guests(cluster, (premise,), powers_off=False)
         )
 
     def run_details(self, outcome: Outcome[DrainPlan]) -> Details:

@@ -83,11 +83,11 @@ class DrainPlan:
     ha_estimates: tuple[tuple[int, CopyEstimate], ...] = field(default=(), compare=False)
 
 
-def plan_drain(facts: Cluster, node: str, verdicts: GuestVerdicts) -> DrainPlan:
+def plan_drain(cluster: Cluster, node: str, verdicts: GuestVerdicts) -> DrainPlan:
     """Return the plan for draining *node*, based on the verdicts on its guests."""
-    if not (member := has_quorum(facts, node=node)).met:
+    if not (member := has_quorum(cluster, node=node)).met:
         raise Refused(member.why, hint=suggest(TaskCall("cluster.status")))
-    through = resource_steps.ha_manager_node(facts, facts.ha)
+    through = resource_steps.ha_manager_node(cluster, cluster.ha)
     if not through:
         raise Refused("cannot send commands to HA: pmxcfs (/etc/pve) is not writable on any node")
     stopped = {guest.vmid for guest, _ in verdicts.stops}
@@ -98,19 +98,19 @@ def plan_drain(facts: Cluster, node: str, verdicts: GuestVerdicts) -> DrainPlan:
         stops=tuple(guest for guest, _ in verdicts.stops),
         media=verdicts.media,
         migrations=verdicts.migrations,
-        pve_names=facts.names.cluster_names,
+        pve_names=cluster.names.cluster_names,
         within=STALL_SECONDS,
         by_ha=tuple(migration.vmid for migration in verdicts.by_ha),
-        without_failback=tuple(_without_failback(facts, verdicts)),
+        without_failback=tuple(_without_failback(cluster, verdicts)),
         shutdown_timeouts={
-            str(guest.vmid): shutdown_timeout(guest.conf) for guest in facts.guests if guest.vmid in stopped
+            str(guest.vmid): shutdown_timeout(guest.conf) for guest in cluster.guests if guest.vmid in stopped
         },
         promises=(
             *(GuestPromise(move.vmid, move.type, move.running) for move in (*verdicts.migrations, *verdicts.by_ha)),
             *(GuestPromise(guest.vmid, guest.type, False) for guest, _ in verdicts.stops if guest.ha is None),
         ),
         suspended=verdicts.suspended,
-        without_maintenance=crm_stays_idle(facts),
+        without_maintenance=crm_stays_idle(cluster),
         ha_estimates=tuple((move.vmid, move.estimate) for move in verdicts.by_ha),
     )
 
@@ -122,29 +122,29 @@ def fails_back(view: HaModel) -> frozenset[str]:
     return frozenset(sid for sid, resource in resources if by_group.get(sid, resource.failback is not False))
 
 
-def _without_failback(facts: Cluster, verdicts: GuestVerdicts) -> dict[int, str]:
+def _without_failback(cluster: Cluster, verdicts: GuestVerdicts) -> dict[int, str]:
     """Return the guests that stay where HA moves them, each with that node. A restored rule overrides failback."""
-    returning = {sid.partition(":")[2] for sid in fails_back(facts.ha)}
+    returning = {sid.partition(":")[2] for sid in fails_back(cluster.ha)}
     returning |= set(map(str, verdicts.by_suspending))
     return {move.vmid: move.target for move in verdicts.by_ha if str(move.vmid) not in returning}
 
 
 def verdicts_in_turn(
-    facts: Cluster, nodes: Iterable[str], options: DrainOptions
+    cluster: Cluster, nodes: Iterable[str], options: DrainOptions
 ) -> Iterator[tuple[str, GuestVerdicts]]:
     """Judge nodes that are emptied one after another. Guests without failback count where earlier turns leave them."""
     relocated: dict[int, str] = {}
     for node in nodes:
-        verdicts = guest_verdicts(facts, node, options, relocated)
+        verdicts = guest_verdicts(cluster, node, options, relocated)
         yield node, verdicts
-        relocated = relocated | _without_failback(facts, verdicts)
+        relocated = relocated | _without_failback(cluster, verdicts)
 
 
-def plan_rows(facts: Cluster, nodes: Iterable[str], options: DrainOptions) -> tuple[GuestMove, ...]:
+def plan_rows(cluster: Cluster, nodes: Iterable[str], options: DrainOptions) -> tuple[GuestMove, ...]:
     """Return the plan's row for each guest of *nodes*, turn by turn."""
     rows = []
-    for node, verdicts in verdicts_in_turn(facts, nodes, options):
-        staying = _without_failback(facts, verdicts)
+    for node, verdicts in verdicts_in_turn(cluster, nodes, options):
+        staying = _without_failback(cluster, verdicts)
         for row in verdicts.rows(node):
             note = (
                 f"the guest does not return to {node} because HA failback is disabled" if row.guest in staying else ""
@@ -174,20 +174,22 @@ def drain_impact(
     return lines or ("no running guest is affected",)
 
 
-def stalled_guests(facts: Cluster, drains: Sequence[DrainPlan], *, powers_off: bool) -> list[Guest]:
+def stalled_guests(cluster: Cluster, drains: Sequence[DrainPlan], *, powers_off: bool) -> list[Guest]:
     """Return the running guests whose storage goes down during *drains*. With *powers_off*, the nodes go down too."""
     stalled = []
     for drain in drains:
         stopped = {guest.vmid for guest in drain.stops}
-        stalled += provider_checks.drain_outage(facts, drain.node, stopped, powers_off=powers_off)[1]
+        stalled += provider_checks.drain_outage(cluster, drain.node, stopped, powers_off=powers_off)[1]
     return stalled
 
 
-def can_be_drained(facts: Cluster, *, planned: DrainPlan, options: DrainOptions, accepted: Collection[str]) -> Verdict:
+def can_be_drained(
+    cluster: Cluster, *, planned: DrainPlan, options: DrainOptions, accepted: Collection[str]
+) -> Verdict:
     """Check again that every running guest can leave the node, except those that the plan shuts down."""
     node = planned.node
     try:
-        verdicts = guest_verdicts(facts, node, options)
+        verdicts = guest_verdicts(cluster, node, options)
     except Refused as unread:
         return unmet(unread.message)
     allowed = {guest.vmid for guest in planned.stops}
@@ -195,7 +197,7 @@ def can_be_drained(facts: Cluster, *, planned: DrainPlan, options: DrainOptions,
     staying += [(guest.vmid, why) for guest, why in verdicts.stops if guest.vmid not in allowed]
     if staying:
         why = "; ".join(f"cannot migrate guest {vmid} off {node}: {why}" for vmid, why in staying[:_MAX_NAMED])
-        others = len(facts.membership.peers) - 1
+        others = len(cluster.membership.peers) - 1
         refusals = (sum(fit.is_lasting_refusal for fit in verdicts.fits.get(vmid, {}).values()) for vmid, _ in staying)
         return blocked(why) if others in refusals else unmet(why)
     if unplanned := [rule.label for rule in verdicts.suspended if rule not in planned.suspended]:
@@ -206,13 +208,13 @@ def can_be_drained(facts: Cluster, *, planned: DrainPlan, options: DrainOptions,
     return MET
 
 
-def drain_findings(facts: Cluster, node: str, options: DrainOptions) -> Iterator[Finding]:
+def drain_findings(cluster: Cluster, node: str, options: DrainOptions) -> Iterator[Finding]:
     """Yield the findings that block the drain of *node*."""
-    return findings_in_turn(facts, (node,), options, ("node.drain", node))
+    return findings_in_turn(cluster, (node,), options, ("node.drain", node))
 
 
 def findings_in_turn(
-    facts: Cluster,
+    cluster: Cluster,
     nodes: Sequence[str],
     options: DrainOptions,
     command: Sequence[str],
@@ -227,31 +229,33 @@ def findings_in_turn(
         idle: nodes that are expected to be skipped, so that their guests may be unable to leave.
         powers_off: each node is rebooted or powered off once it is empty.
     """
-    orders = crm_accepts_commands(facts)
+    orders = crm_accepts_commands(cluster)
     if not orders.met:
-        yield HA_NOT_PROCESSING_COMMANDS.finding(facts.cluster or "cluster", orders.why)
+        yield HA_NOT_PROCESSING_COMMANDS.finding(cluster.name or "cluster", orders.why)
     pairs: set[tuple[str, str]] = set()
-    for node, verdicts in verdicts_in_turn(facts, nodes, options):
+    for node, verdicts in verdicts_in_turn(cluster, nodes, options):
         moves = (*verdicts.migrations, *verdicts.by_ha)
-        yield from migration_doubts(facts, {move.vmid: move.target for move in moves})
+        yield from migration_doubts(cluster, {move.vmid: move.target for move in moves})
         yield from verdicts.unknown_findings(node)
-        yield from provider_checks.outage_findings(facts, node, verdicts, powers_off=powers_off)
+        yield from provider_checks.outage_findings(cluster, node, verdicts, powers_off=powers_off)
         pairs.update((node, move.target) for move in moves)
-    yield from transfer_findings(facts, pairs)
+    yield from transfer_findings(cluster, pairs)
     # HA chooses the targets of its guests, so every node counts.
-    leaving = [vmid for vmid, owner in unanimous_owners(facts).or_else({}).items() if owner in nodes]
-    yield from stale_import_findings(facts, ((node.name, vmid) for node in facts.responding_nodes for vmid in leaving))
-    yield from blocked_guests_findings(facts, partial(_verdicts_by_node, facts, nodes, idle), options, command)
+    leaving = [vmid for vmid, owner in unanimous_owners(cluster).or_else({}).items() if owner in nodes]
+    yield from stale_import_findings(
+        cluster, ((node.name, vmid) for node in cluster.responding_nodes for vmid in leaving)
+    )
+    yield from blocked_guests_findings(cluster, partial(_verdicts_by_node, cluster, nodes, idle), options, command)
 
 
 def _verdicts_by_node(
-    facts: Cluster, nodes: Sequence[str], idle: Collection[str], options: DrainOptions
+    cluster: Cluster, nodes: Sequence[str], idle: Collection[str], options: DrainOptions
 ) -> dict[str, GuestVerdicts]:
-    return {node: verdicts for node, verdicts in verdicts_in_turn(facts, nodes, options) if node not in idle}
+    return {node: verdicts for node, verdicts in verdicts_in_turn(cluster, nodes, options) if node not in idle}
 
 
 def blocked_guests_findings(
-    facts: Cluster, judge: Judge, options: DrainOptions, command: Sequence[str]
+    cluster: Cluster, judge: Judge, options: DrainOptions, command: Sequence[str]
 ) -> Iterator[Finding]:
     """Yield a finding for each node whose guests cannot all leave. One fix covers all nodes, as one command does.
 
@@ -261,7 +265,7 @@ def blocked_guests_findings(
     refused = {node: verdicts for node, verdicts in judge(options).items() if verdicts.blocked}
     if not refused:
         return
-    advice, retry = _advice(facts, judge, options, command)
+    advice, retry = _advice(cluster, judge, options, command)
     fix = (*advice, pvefleet_step("Then check the plan again", TaskCall("{retry}")))
     for node, verdicts in refused.items():
         vmids = [guest.vmid for guest in verdicts.blocked]
@@ -275,7 +279,9 @@ def blocked_guests_findings(
         yield GUESTS_CANNOT_MIGRATE.finding(node, message, evidence, fix=fix, retry=retry)
 
 
-def _advice(facts: Cluster, judge: Judge, options: DrainOptions, command: Sequence[str]) -> tuple[Fix, tuple[str, ...]]:
+def _advice(
+    cluster: Cluster, judge: Judge, options: DrainOptions, command: Sequence[str]
+) -> tuple[Fix, tuple[str, ...]]:
     """Return the advice and the next command. An option is offered only if it helps, and ``--stop-rest`` is last."""
     given = judge(options).values()
     staying = {guest.vmid for verdicts in given for guest in verdicts.blocked}
@@ -301,7 +307,7 @@ def _advice(facts: Cluster, judge: Judge, options: DrainOptions, command: Sequen
     if ejectable:
         steps.append(remark(f"Add --eject to eject the local ISO images from {format_vmids(ejectable)}"))
     steps += remedies(
-        facts, {guest.vmid: turn.fits.get(guest.vmid, {}) for turn in remaining for guest in turn.blocked}
+        cluster, {guest.vmid: turn.fits.get(guest.vmid, {}) for turn in remaining for guest in turn.blocked}
     )
     if stoppable:
         steps.append(remark(f"Otherwise, add --stop-rest to shut down {format_vmids(stoppable)}"))

@@ -127,49 +127,49 @@ def _staying_row(vmid: int, name: str, node: str, how: str, why: str) -> GuestMo
 
 
 def guest_verdicts(
-    facts: Cluster, node: str, options: DrainOptions, relocated: Mapping[int, str] | None = None
+    cluster: Cluster, node: str, options: DrainOptions, relocated: Mapping[int, str] | None = None
 ) -> GuestVerdicts:
     """Return what happens to each guest of *node*.
 
     Args:
-        facts: must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS and ROOM.
+        cluster: must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS and ROOM.
         relocated: the nodes on which running HA guests will be by then, by guest ID.
     """
-    return _verdicts(facts, node, options, tuple((relocated or {}).items()))
+    return _verdicts(cluster, node, options, tuple((relocated or {}).items()))
 
 
 @cached_per_facts  # The findings, the plan and the premise all need the same verdicts.
 def _verdicts(
-    facts: Cluster, node: str, options: DrainOptions, relocations: tuple[tuple[int, str], ...]
+    cluster: Cluster, node: str, options: DrainOptions, relocations: tuple[tuple[int, str], ...]
 ) -> GuestVerdicts:
     relocated = dict(relocations)
-    ha = facts.ha
-    found = _judge_with_rules(facts, node, options, ha, relocated)
+    ha = cluster.ha
+    found = _judge_with_rules(cluster, node, options, ha, relocated)
     if found.blocked and ha.files and ha.files.options.scheduling == BASIC:
         static = with_static_scheduler(with_suspended(ha, found.suspended))
-        by_memory = _judge(facts, node, options, static, relocated)
+        by_memory = _judge(cluster, node, options, static, relocated)
         left = {guest.vmid for guest in (*by_memory.blocked, *by_memory.undecided)}
         found = replace(found, by_memory=tuple(guest.vmid for guest in found.blocked if guest.vmid not in left))
     return found
 
 
 def _judge_with_rules(
-    facts: Cluster, node: str, options: DrainOptions, ha: HaModel, relocated: Mapping[int, str]
+    cluster: Cluster, node: str, options: DrainOptions, ha: HaModel, relocated: Mapping[int, str]
 ) -> GuestVerdicts:
     """Return the verdicts, with the rules suspended that keep guests from leaving, if *options* allow that."""
-    found = _judge(facts, node, options, ha, relocated)
+    found = _judge(cluster, node, options, ha, relocated)
     if not (options.suspend_rules and found.stuck):
         return found
-    rules = choose_rules(facts, ha, found.stuck, lambda view: _judge(facts, node, options, view, relocated).stuck)
+    rules = choose_rules(cluster, ha, found.stuck, lambda view: _judge(cluster, node, options, view, relocated).stuck)
     if not rules:
         return found
-    relaxed = _judge(facts, node, options, with_suspended(ha, rules), relocated)
+    relaxed = _judge(cluster, node, options, with_suspended(ha, rules), relocated)
     freed = found.stuck - relaxed.stuck - {guest.vmid for guest in relaxed.undecided}
     return replace(relaxed, suspended=rules, by_suspending=freed)
 
 
 def _judge(
-    facts: Cluster,
+    cluster: Cluster,
     node: str,
     options: DrainOptions,
     ha: HaModel,
@@ -177,15 +177,17 @@ def _judge(
     stopped: Mapping[int, str] | None = None,
 ) -> GuestVerdicts:
     """Return the verdicts. *stopped* holds the HA guests that are shut down before HA moves the others, and why."""
-    inventory, storages = facts.guest_inventory, facts.storages_for_change.or_none
+    inventory, storages = cluster.guest_inventory, cluster.storages_for_change.or_none
     if not inventory.known or storages is None or not ha.resources.is_read or not ha.available_nodes.is_read:
         raise Refused(
             f"cannot plan the drain of {node}: the guest list, storage.cfg or the HA status could not be read"
         )
     targets = {
-        name: destination(facts, name, MigrationMode.MIGRATE) for name in eligible_target_nodes(facts) if name != node
+        name: destination(cluster, name, MigrationMode.MIGRATE)
+        for name in eligible_target_nodes(cluster)
+        if name != node
     }
-    sorter = _GuestPlanner(node, options, storages, targets, stopped or {}, _unread_choices(facts, node, ha, targets))
+    sorter = _GuestPlanner(node, options, storages, targets, stopped or {}, _unread_choices(cluster, node, ha, targets))
     own = largest_first(guest for guest in inventory.guests if relocated.get(guest.vmid, guest.node) == node)
     moved = [guest for guest in inventory.guests if guest.vmid in relocated]
     for guest in moved:
@@ -199,7 +201,9 @@ def _judge(
     managed = {vmid: resource for vmid, resource in managed.items() if resource.state != "ignored"}
     running = [guest for guest in own if guest.state is not GuestState.STOPPED]
     projected = replace(ha, services={**ha.services, **services})
-    outcomes = forecast_drain(facts, node, projected, {sid_of(guest) for guest in own if guest.vmid in sorter.stopped})
+    outcomes = forecast_drain(
+        cluster, node, projected, {sid_of(guest) for guest in own if guest.vmid in sorter.stopped}
+    )
     # HA does not consider this plan, so reserve its capacity before placing the other guests.
     for guest in running:
         if guest.vmid in managed:
@@ -209,7 +213,7 @@ def _judge(
             sorter.plan_ha_guest(guest, managed[guest.vmid], None if given_up else outcomes.get(sid_of(guest), unknown))
     stops = {guest.vmid: why for guest, why in sorter.stops}
     if stops.keys() != sorter.stopped.keys():
-        return _judge(facts, node, options, ha, relocated, stops)
+        return _judge(cluster, node, options, ha, relocated, stops)
     for guest in own if options.include_stopped else running:
         if guest.vmid not in managed or guest.state is GuestState.STOPPED:
             sorter.plan_guest(guest)
@@ -237,10 +241,10 @@ def _judge(
     )
 
 
-def _unread_choices(facts: Cluster, node: str, ha: HaModel, targets: Mapping[str, Destination]) -> _UnreadChoices:
-    members = facts.membership
+def _unread_choices(cluster: Cluster, node: str, ha: HaModel, targets: Mapping[str, Destination]) -> _UnreadChoices:
+    members = cluster.membership
     names = {members.name_of(nodeid) for nodeid in members.main.members} if members.main else set()
-    unread = sorted(names - {member.name for member in facts.quorate_nodes} - {node})
+    unread = sorted(names - {member.name for member in cluster.quorate_nodes} - {node})
     by_size = ha.files is not None and ha.files.options.scheduling != BASIC
     unsized = [name for name, target in targets.items() if by_size and not (target.place and target.place.machinery)]
     return _UnreadChoices(
@@ -384,7 +388,9 @@ def with_static_scheduler(ha: HaModel) -> HaModel:
     return replace(ha, files=replace(ha.files, options=replace(ha.files.options, scheduling=STATIC)))
 
 
-def forecast_drain(facts: Cluster, node: str, ha: HaModel, stopped: Collection[str]) -> Mapping[str, PredictedOutcome]:
+def forecast_drain(
+    cluster: Cluster, node: str, ha: HaModel, stopped: Collection[str]
+) -> Mapping[str, PredictedOutcome]:
     """Predict what HA does with its guests once *node* is in maintenance and the guests in *stopped* are off."""
     resources = {
         name: replace(resource, state=STOPPED) if name in stopped else resource
@@ -392,7 +398,7 @@ def forecast_drain(facts: Cluster, node: str, ha: HaModel, stopped: Collection[s
     }
     by_load = ha.files is not None and ha.files.options.scheduling not in (BASIC, STATIC)
     view = replace(with_static_scheduler(ha) if by_load else ha, resources=ha.resources.with_value(resources))
-    found = dict(estimate_placement(facts, view, drained=frozenset({node})).outcomes)
+    found = dict(estimate_placement(cluster, view, drained=frozenset({node})).outcomes)
     rules_of: dict[str, list[str]] = defaultdict(list)
     for rule in ha.rules.value:
         for name in () if rule.disabled else rule.resources:

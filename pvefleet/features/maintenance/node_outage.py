@@ -35,7 +35,7 @@ _KILL_DISARMED_LRM = (
 
 
 def findings(
-    facts: Cluster,
+    cluster: Cluster,
     nodes: Sequence[str],
     options: DrainOptions,
     *,
@@ -50,51 +50,51 @@ def findings(
         command: the task and its arguments, without the options of *options*, for fixes that repeat it.
         idle: nodes that are expected to be skipped, so that their guests may be unable to leave.
     """
-    yield from dict.fromkeys(findings_in_turn(facts, nodes, options, command, idle, powers_off=True))
-    if is_two_node_without_qdevice(facts):
-        subject = facts.cluster or "cluster"
+    yield from dict.fromkeys(findings_in_turn(cluster, nodes, options, command, idle, powers_off=True))
+    if is_two_node_without_qdevice(cluster):
+        subject = cluster.name or "cluster"
         message = "while one of the two nodes is down, the other node is not quorate"
-        yield REBOOT_LOSES_QUORUM.finding(subject, message, fix=missing_votes_fix(facts))
+        yield REBOOT_LOSES_QUORUM.finding(subject, message, fix=missing_votes_fix(cluster))
     else:
-        yield from dict.fromkeys(finding for node in nodes for finding in votes.corosync_stop_findings(facts, node))
-    for node in (member for member in facts.responding_nodes if member.name in nodes):
+        yield from dict.fromkeys(finding for node in nodes for finding in votes.corosync_stop_findings(cluster, node))
+    for node in (member for member in cluster.responding_nodes if member.name in nodes):
         if node.machine.or_none and node.machine.value.hostname == here:
             yield RUNNING_ON_TARGET_NODE.finding(
                 node.name, f"cannot shut down {node.name}: this command is running on it"
             )
-    yield from ceph_steps.findings(facts, nodes)
+    yield from ceph_steps.findings(cluster, nodes)
 
 
-def cluster_can_spare(facts: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
+def cluster_can_spare(cluster: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
     """Check that the other nodes keep quorum without *node*. A QDevice counts only with the votes it casts now.
 
     In a two-node cluster, the check also passes if the loss of quorum was accepted and no other watchdog is armed.
     """
-    verdict = votes.keeps_quorum_without(facts, node=node)
+    verdict = votes.keeps_quorum_without(cluster, node=node)
     if (
         verdict.met
-        or not is_two_node_without_qdevice(facts)
+        or not is_two_node_without_qdevice(cluster)
         or not any(key.startswith(f"{REBOOT_LOSES_QUORUM}:") for key in accepted)
     ):
         return verdict
-    armed = [name for name in cluster_health.armed_nodes(facts) if name != node]
+    armed = [name for name in cluster_health.armed_nodes(cluster) if name != node]
     return (
         unmet(f"{armed[0]} would lose quorum without {node}, and its armed watchdog would reset it") if armed else MET
     )
 
 
-def has_rebooted(facts: Cluster, *, node: str, since: str) -> Verdict:
+def has_rebooted(cluster: Cluster, *, node: str, since: str) -> Verdict:
     """Check that the node's boot ID is no longer *since*."""
-    seen = facts.find_node(node)
+    seen = cluster.find_node(node)
     machine = seen.machine.or_none if seen else None
     if machine is None:
         return unmet(f"{node} is unreachable")
     return MET if machine.boot_id != since else unmet(f"{node} has not rebooted yet")
 
 
-def passes_or_rebooted(facts: Cluster, *, checks: tuple[Check, ...], node: str, since: str) -> Verdict:
+def passes_or_rebooted(cluster: Cluster, *, checks: tuple[Check, ...], node: str, since: str) -> Verdict:
     """Check a step that precedes the reboot. The step counts as done once the node has rebooted."""
-    return MET if has_rebooted(facts, node=node, since=since).met else first_unmet(checks, facts)
+    return MET if has_rebooted(cluster, node=node, since=since).met else first_unmet(checks, cluster)
 
 
 def no_return_advice(node: str) -> Fix:
@@ -113,11 +113,11 @@ def no_return_advice(node: str) -> Fix:
     )
 
 
-def is_offline(facts: Cluster, *, node: str) -> Verdict:
+def is_offline(cluster: Cluster, *, node: str) -> Verdict:
     """Check that *node* no longer responds and that the other nodes have formed a membership without it."""
-    if any(member.name == node for member in facts.responding_nodes):
+    if any(member.name == node for member in cluster.responding_nodes):
         return unmet(f"{node} is still reachable")
-    members = facts.membership
+    members = cluster.membership
     peer = members.by_name(node)
     is_member = members.main is not None and peer is not None and peer.nodeid in members.main.members
     return unmet(f"{node} is still in the corosync membership") if is_member or members.main is None else MET

@@ -80,11 +80,11 @@ def maintenance_step(premise: DrainPlan, *, ended_by: ActionStep | None = None) 
     )
 
 
-def no_stale_import_on_targets(facts: Cluster, *, node: str) -> Verdict:
+def no_stale_import_on_targets(cluster: Cluster, *, node: str) -> Verdict:
     """Check every node to which HA could migrate a guest of *node*. In a rolling run, the plan may be hours old."""
-    leaving = [vmid for vmid, (owner, _) in facts.ha.guests.value.items() if owner == node]
-    targets = (member.name for member in facts.quorate_nodes if member.name != node)
-    return no_stale_import(facts, places=((target, vmid) for target in targets for vmid in leaving))
+    leaving = [vmid for vmid, (owner, _) in cluster.ha.guests.value.items() if owner == node]
+    targets = (member.name for member in cluster.quorate_nodes if member.name != node)
+    return no_stale_import(cluster, places=((target, vmid) for target in targets for vmid in leaving))
 
 
 def end_maintenance_step(
@@ -213,13 +213,13 @@ def _move_options(
     )
 
 
-def _arrived_or_rolled_back(facts: Cluster, *, checks: tuple[Check, ...], migration: Migration) -> Verdict:
+def _arrived_or_rolled_back(cluster: Cluster, *, checks: tuple[Check, ...], migration: Migration) -> Verdict:
     """Check a migration. A failed one that left the guest unlocked and as it was needs no manual intervention."""
-    verdict = first_unmet(checks, facts)
+    verdict = first_unmet(checks, cluster)
     if not verdict.final:
         return verdict
     unchanged = gates.arrived_on_target(
-        facts, guest=replace(migration, target=migration.source), runs=migration.running
+        cluster, guest=replace(migration, target=migration.source), runs=migration.running
     )
     return replace(verdict, undone=unchanged.met)
 
@@ -263,8 +263,8 @@ def eject_step(media: Sequence[Medium], node: str) -> ActionStep:
     )
 
 
-def _ejected(facts: Cluster, *, media: Sequence[Medium]) -> Verdict:
-    confs = {guest.vmid: guest.conf for guest in facts.guests}
+def _ejected(cluster: Cluster, *, media: Sequence[Medium]) -> Verdict:
+    confs = {guest.vmid: guest.conf for guest in cluster.guests}
     for medium in media:
         conf = confs.get(medium.vmid)
         if conf is None:

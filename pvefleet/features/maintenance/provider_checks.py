@@ -17,42 +17,42 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 
 
-def outage_findings(facts: Cluster, node: str, verdicts: GuestVerdicts, *, powers_off: bool) -> Iterator[Finding]:
+def outage_findings(cluster: Cluster, node: str, verdicts: GuestVerdicts, *, powers_off: bool) -> Iterator[Finding]:
     """Yield the findings about providers that go down while *node* is drained and, with *powers_off*, switched off."""
     stopped = {guest.vmid for guest, _ in verdicts.stops}
-    outage, dependents = drain_outage(facts, node, stopped, powers_off=powers_off)
+    outage, dependents = drain_outage(cluster, node, stopped, powers_off=powers_off)
     yield from planned_storage_findings(outage, dependents)
     if powers_off:
         # A container that was migrated is running again by then.
         moved = {move.vmid for move in (*verdicts.migrations, *verdicts.by_ha)}
-        yield from planned_quorum_findings(facts, outage_of(facts, nodes=(node,), moved=moved), (node,))
+        yield from planned_quorum_findings(cluster, outage_of(cluster, nodes=(node,), moved=moved), (node,))
     else:
-        yield from planned_quorum_findings(facts, outage)
+        yield from planned_quorum_findings(cluster, outage)
 
 
 def drain_outage(
-    facts: Cluster, node: str, stopped: Collection[int], *, powers_off: bool
+    cluster: Cluster, node: str, stopped: Collection[int], *, powers_off: bool
 ) -> tuple[Outage, list[Guest]]:
     """Return what goes down in a drain that shuts down the guests *stopped*, and the running guests that need it."""
-    providers = current_providers(facts)
+    providers = current_providers(cluster)
     if not (providers.storages or providers.qdevice):
         return Outage({}, None), []
-    guests = [guest for guest in facts.guests if guest.node == node]
+    guests = [guest for guest in cluster.guests if guest.node == node]
     # The migration of a container restarts it.
     down = {guest.vmid for guest in guests if guest.vmid in stopped or guest.type == "lxc"}
     live = {guest.vmid for guest in guests} - down
-    outage = outage_of(facts, nodes=(node,) if powers_off else (), vmids=down, moved=live)
+    outage = outage_of(cluster, nodes=(node,) if powers_off else (), vmids=down, moved=live)
     # The node outlasts the guests that the drain shuts down, but those guests are shut down in no particular order.
     needs_guest = any(provider.vmid in down for provider in outage.storages.values())
-    return outage, running_dependents(facts, outage, () if needs_guest else stopped)
+    return outage, running_dependents(cluster, outage, () if needs_guest else stopped)
 
 
-def replica_findings(facts: Cluster, nodes: Sequence[str]) -> Iterator[Finding]:
+def replica_findings(cluster: Cluster, nodes: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding for each replicated storage in use, if several *nodes* are rebooted one after another."""
-    replicated = current_providers(facts).replicated
+    replicated = current_providers(cluster).replicated
     if len(nodes) < 2 or not replicated:
         return
-    used = {storage for guest in facts.guests for storage in disk_storages(guest)}
+    used = {storage for guest in cluster.guests for storage in disk_storages(guest)}
     for storage in sorted(replicated & used):
         message = f"pvefleet cannot check that storage {storage} has resynchronized before it reboots the next node"
         yield STORAGE_REPLICAS_NOT_CHECKED.finding(storage, message, node=nodes[0])

@@ -152,59 +152,59 @@ class Reboot(Procedure[Premise]):
         """A node that does not return must not prevent aborting the run."""
         return SpecialHosts(optional_for_undo=self.nodes)
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the blockers for all nodes, before the first node goes down."""
         command = (self.name, *self.nodes, *("--update",) * self.update, *("--if-needed",) * self.if_needed)
-        order = self._order(facts)
+        order = self._order(cluster)
         if not order:
             return
         if not self.if_needed:
-            yield from update_need.cheaper_remedies(facts, self.nodes, update=self.update)
-        idle = self._idle_nodes(facts)
-        yield from node_outage.findings(facts, order, self.drain_options, here="", command=command, idle=idle)
-        yield from ceph_steps.recovery_findings(facts, order)
-        yield from provider_checks.replica_findings(facts, order)
-        yield from boot_gate.findings(facts, [node for node in order if node not in idle])
-        for node in (name for name in order if self._runs_on(facts, name)):
+            yield from update_need.cheaper_remedies(cluster, self.nodes, update=self.update)
+        idle = self._idle_nodes(cluster)
+        yield from node_outage.findings(cluster, order, self.drain_options, here="", command=command, idle=idle)
+        yield from ceph_steps.recovery_findings(cluster, order)
+        yield from provider_checks.replica_findings(cluster, order)
+        yield from boot_gate.findings(cluster, [node for node in order if node not in idle])
+        for node in (name for name in order if self._runs_on(cluster, name)):
             yield RESUME_FROM_ANOTHER_HOST.finding(
                 node, f"{node} is rebooted last, after you resume the run from another host"
             )
         if self.update:
-            yield from update_packages.findings(facts, self.nodes)
+            yield from update_packages.findings(cluster, self.nodes)
 
-    def late_findings(self, facts: Cluster) -> Iterator[Finding]:
-        return boot_gate.findings(facts, self.nodes)
+    def late_findings(self, cluster: Cluster) -> Iterator[Finding]:
+        return boot_gate.findings(cluster, self.nodes)
 
-    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:  # noqa: ARG002
-        packages = tuple(update_need.pending_packages(facts, node) for node in self.nodes if self.update)
-        return Details(guests=plan_rows(facts, self._order(facts), self.drain_options), packages=packages)
+    def plan_details(self, premise: Premise | None, cluster: Cluster) -> Details:  # noqa: ARG002
+        packages = tuple(update_need.pending_packages(cluster, node) for node in self.nodes if self.update)
+        return Details(guests=plan_rows(cluster, self._order(cluster), self.drain_options), packages=packages)
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         if self.if_needed and (
-            unread := [node for node in self.nodes if update_need.needs_reboot(facts, node) is None]
+            unread := [node for node in self.nodes if update_need.needs_reboot(cluster, node) is None]
         ):
             raise Refused(f"it is unknown whether {listed(unread)} must be rebooted: the kernels could not be read")
-        if not self._order(facts):
+        if not self._order(cluster):
             raise NothingToDo(f"no kernel is pending on {listed(self.nodes)}")
-        timers = cluster_timers(facts)
+        timers = cluster_timers(cluster)
         if timers is None:
             raise Refused("the corosync timeouts could not be read on any node")
         turns = tuple(
-            turn_of(facts, *judged) for judged in verdicts_in_turn(facts, self._order(facts), self.drain_options)
+            turn_of(cluster, *judged) for judged in verdicts_in_turn(cluster, self._order(cluster), self.drain_options)
         )
         if self.update:
-            turns = tuple(_with_lists(facts, turn) for turn in turns)
+            turns = tuple(_with_lists(cluster, turn) for turn in turns)
         hold = max(_MIN_STABLE_SECONDS, 2 * (timers.worst_case - timers.token))
-        ceph = ceph_steps.state_before(facts, self._order(facts))
-        return Premise(turns, qdevice.is_qdevice_voting(facts).met, hold, ceph, checks_boot=True)
+        ceph = ceph_steps.state_before(cluster, self._order(cluster))
+        return Premise(turns, qdevice.is_qdevice_voting(cluster).met, hold, ceph, checks_boot=True)
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         """Return the downtime of the guests of all nodes that are not expected to be skipped."""
         node = self.nodes[0] if len(self.nodes) == 1 else "the guest's node"
         until = f"{node} has {'been updated and ' if self.update else ''}rebooted"
-        idle = self._idle_nodes(facts)
+        idle = self._idle_nodes(cluster)
         drains = [turn.emptied for turn in premise.turns if turn.emptied.node not in idle]
-        stalled = stalled_guests(facts, drains, powers_off=True)
+        stalled = stalled_guests(cluster, drains, powers_off=True)
         lines = drain_impact(drains, until=until, and_back=True, stalled=stalled) if drains else ()
         if not idle:
             return lines
@@ -248,20 +248,22 @@ class Reboot(Procedure[Premise]):
         promises = _promises_after(turn, premise)
         yield from guest_state.verification_step(promises, id=f"verify/{turn.emptied.node}", open_run=holds_noout)
 
-    def _order(self, facts: Cluster) -> tuple[str, ...]:
+    def _order(self, cluster: Cluster) -> tuple[str, ...]:
         """Return the nodes in the order of their turns: the CRM master late, and the local node last."""
-        order = votes.corosync_restart_order(facts, self.nodes)
+        order = votes.corosync_restart_order(cluster, self.nodes)
         if self.if_needed and not self.update:
-            order = tuple(node for node in order if not update_need.is_idle(facts, node, update=False))
-        return tuple(sorted(order, key=lambda node: self._runs_on(facts, node)))
+            order = tuple(node for node in order if not update_need.is_idle(cluster, node, update=False))
+        return tuple(sorted(order, key=lambda node: self._runs_on(cluster, node)))
 
-    def _idle_nodes(self, facts: Cluster) -> list[str]:
+    def _idle_nodes(self, cluster: Cluster) -> list[str]:
         """Return the nodes that ``--if-needed`` skips according to their current package lists."""
-        return [node for node in self.nodes if self.if_needed and update_need.is_idle(facts, node, update=self.update)]
+        return [
+            node for node in self.nodes if self.if_needed and update_need.is_idle(cluster, node, update=self.update)
+        ]
 
-    def _runs_on(self, facts: Cluster, node: str) -> bool:
-        machine = next((member.machine.or_none for member in facts.responding_nodes if member.name == node), None)
-        return next_boot.runs_on_or_through(facts, node) or (machine is not None and machine.hostname == self.here)
+    def _runs_on(self, cluster: Cluster, node: str) -> bool:
+        machine = next((member.machine.or_none for member in cluster.responding_nodes if member.name == node), None)
+        return next_boot.runs_on_or_through(cluster, node) or (machine is not None and machine.hostname == self.here)
 
     def _drain_steps(self, turn: Turn, end_maintenance: ActionStep | None) -> Iterator[Step]:
         """Yield the steps that empty a node. Capacity is checked before the first, and before HA moves its guests."""
@@ -421,17 +423,17 @@ def _before_reboot(step: StepWithGoal, turn: Turn) -> StepWithGoal:
     return step.wrap_done(partial(node_outage.passes_or_rebooted, node=turn.emptied.node, since=turn.boot))
 
 
-def _with_lists(facts: Cluster, turn: Turn) -> Turn:
-    lists = update_packages.apt_update_count(facts, turn.emptied.node)
+def _with_lists(cluster: Cluster, turn: Turn) -> Turn:
+    lists = update_packages.apt_update_count(cluster, turn.emptied.node)
     if lists is None:
         raise Refused(f"the package status of {turn.emptied.node} could not be read")
     return replace(turn, lists=lists)
 
 
-def turn_of(facts: Cluster, node: str, verdicts: GuestVerdicts) -> Turn:
+def turn_of(cluster: Cluster, node: str, verdicts: GuestVerdicts) -> Turn:
     """Return the turn of *node*: its drain plan, and the boot ID by which its reboot is recognized."""
-    found = plan_drain(facts, node, verdicts)
-    machine = next((member.machine.or_none for member in facts.responding_nodes if member.name == node), None)
+    found = plan_drain(cluster, node, verdicts)
+    machine = next((member.machine.or_none for member in cluster.responding_nodes if member.name == node), None)
     if machine is None:
         raise Refused(f"the boot ID of {node} could not be read")
-    return Turn(found, machine.boot_id, checks.in_maintenance(facts, node=node).met, blocked=bool(verdicts.blocked))
+    return Turn(found, machine.boot_id, checks.in_maintenance(cluster, node=node).met, blocked=bool(verdicts.blocked))

@@ -20,7 +20,7 @@ Rules = tuple[SuspendedRule, ...]
 
 
 def choose_rules(
-    facts: Cluster, view: HaModel, stuck: frozenset[int], stuck_with: Callable[[HaModel], frozenset[int]]
+    cluster: Cluster, view: HaModel, stuck: frozenset[int], stuck_with: Callable[[HaModel], frozenset[int]]
 ) -> Rules:
     """Return rules whose suspension lets guests of *stuck* leave the node. None of them is dispensable.
 
@@ -30,13 +30,13 @@ def choose_rules(
         stuck: the guests that cannot leave with the present rules.
         stuck_with: returns the guests that cannot leave with another HA model.
     """
-    candidates = dict(_candidates(facts, view, stuck))
+    candidates = dict(_candidates(cluster, view, stuck))
 
     @cache
     def remaining(rules: Rules) -> frozenset[int]:
         suspended = with_suspended(view, rules)
         harmful = any(
-            finding.code == RULE_MOVES_GUEST_TO_UNFIT_NODE for finding in move_findings(facts, view, suspended)
+            finding.code == RULE_MOVES_GUEST_TO_UNFIT_NODE for finding in move_findings(cluster, view, suspended)
         )
         return stuck if harmful or not rules else stuck_with(suspended)
 
@@ -54,14 +54,16 @@ def choose_rules(
     return chosen
 
 
-def _candidates(facts: Cluster, view: HaModel, stuck: frozenset[int]) -> Iterator[tuple[SuspendedRule, frozenset[int]]]:
+def _candidates(
+    cluster: Cluster, view: HaModel, stuck: frozenset[int]
+) -> Iterator[tuple[SuspendedRule, frozenset[int]]]:
     """Yield the rules that may be suspended and bind one of *stuck*, each with its guests. Preferences come first."""
     all_rules, _, companions = resolve_rules(view)
     for rule in sorted(all_rules, key=lambda rule: (rule.strict, rule.name)):
         if rule.key not in companions or not _can_be_suspended(view, rule):
             continue
         vmids = frozenset(int(sid.partition(":")[2]) for sid in (*rule.resources, *companions[rule.key]))
-        if vmids & stuck and not _protects_guests(facts, view, rule, vmids):
+        if vmids & stuck and not _protects_guests(cluster, view, rule, vmids):
             has_comment, resources = bool(split_comment(rule.comment)[1]), view.resources_option(rule.name)
             yield SuspendedRule(rule.name, rule.type, resources_option=resources, has_comment=has_comment), vmids
 
@@ -75,7 +77,7 @@ def _can_be_suspended(view: HaModel, rule: Constraint) -> bool:
     return blocks and bool(view.all_support_rules) and not view.groups.or_none
 
 
-def _protects_guests(facts: Cluster, view: HaModel, rule: Constraint, vmids: frozenset[int]) -> bool:
+def _protects_guests(cluster: Cluster, view: HaModel, rule: Constraint, vmids: frozenset[int]) -> bool:
     """Return whether a strict rule keeps one of its guests off a node on which that guest could not start.
 
     While such a rule is suspended, the failure of a node would let HA recover the guest where its disks are missing.
@@ -83,5 +85,5 @@ def _protects_guests(facts: Cluster, view: HaModel, rule: Constraint, vmids: fro
     if rule.kind is RuleKind.RESOURCE_AFFINITY or not rule.strict:
         return False
     excluded = view.nodes - rule.target_nodes(view.nodes)
-    guests = (guest for guest in facts.guests if guest.vmid in vmids)
-    return any(not can_recover(facts, guest, node).may_try for guest in guests for node in excluded - {guest.node})
+    guests = (guest for guest in cluster.guests if guest.vmid in vmids)
+    return any(not can_recover(cluster, guest, node).may_try for guest in guests for node in excluded - {guest.node})

@@ -123,7 +123,7 @@ def restore_steps(
     return restore, wait
 
 
-def _with_rule(_facts: Cluster, ha: HaModel, *, rule: SuspendedRule, suspended: bool) -> HaModel:
+def _with_rule(_cluster: Cluster, ha: HaModel, *, rule: SuspendedRule, suspended: bool) -> HaModel:
     return with_suspended(ha, (rule,), suspended=suspended)
 
 
@@ -141,8 +141,8 @@ def _retry_with_resources(rule: SuspendedRule, gate: tuple[Check, ...], command:
     )
 
 
-def _has_planned_resources(facts: Cluster, *, rule: SuspendedRule) -> Verdict:
-    is_same = facts.ha.resources_option(rule.name) == rule.resources_option
+def _has_planned_resources(cluster: Cluster, *, rule: SuspendedRule) -> Verdict:
+    is_same = cluster.ha.resources_option(rule.name) == rule.resources_option
     return MET if is_same else unmet(f"the resources of {rule.label} were changed outside this run")
 
 
@@ -161,9 +161,9 @@ def _configured(view: HaModel, rule: SuspendedRule) -> Constraint | None:
     return next((entry for entry in all_constraints(view) if (entry.name, entry.type) == (rule.name, rule.type)), None)
 
 
-def _is_unchanged(facts: Cluster, *, rule: SuspendedRule) -> Verdict:
+def _is_unchanged(cluster: Cluster, *, rule: SuspendedRule) -> Verdict:
     """Check that the rule is in force, and that restoring it would not delete a new comment."""
-    view = facts.ha
+    view = cluster.ha
     current = _configured(view, rule)
     if current is None:
         return unmet(f"{rule.label} was not found")
@@ -173,8 +173,8 @@ def _is_unchanged(facts: Cluster, *, rule: SuspendedRule) -> Verdict:
     return unmet(f"{rule.label} was changed outside this run") if changed else MET
 
 
-def _has_been_suspended(facts: Cluster, *, rule: SuspendedRule) -> Verdict:
-    view = facts.ha
+def _has_been_suspended(cluster: Cluster, *, rule: SuspendedRule) -> Verdict:
+    view = cluster.ha
     current = _configured(view, rule)
     if current is None:
         return unmet(f"{rule.label} was not found")
@@ -182,9 +182,9 @@ def _has_been_suspended(facts: Cluster, *, rule: SuspendedRule) -> Verdict:
     return MET if marked and is_suspended(view, rule) else unmet(f"{rule.label} has not been suspended")
 
 
-def _has_been_restored(facts: Cluster, *, rule: SuspendedRule, pve_name: str) -> Verdict:
+def _has_been_restored(cluster: Cluster, *, rule: SuspendedRule, pve_name: str) -> Verdict:
     """Check that the rule is in force without a marker, unless it was removed, or suspended for another node since."""
-    view = facts.ha
+    view = cluster.ha
     if (view.groups.or_none if rule.is_group else view.rules.or_none) is None:
         return unmet("the HA configuration could not be read")
     current = _configured(view, rule)
@@ -195,29 +195,29 @@ def _has_been_restored(facts: Cluster, *, rule: SuspendedRule, pve_name: str) ->
     return unmet(f"{rule.label} is still suspended") if still_suspended else MET
 
 
-def _guests_are_placed(facts: Cluster, *, rule: SuspendedRule) -> Verdict:
+def _guests_are_placed(cluster: Cluster, *, rule: SuspendedRule) -> Verdict:
     """Check that HA is not moving any of the rule's guests, and is not about to."""
-    view = facts.ha
+    view = cluster.ha
     current = _configured(view, rule)
     if (view.groups.or_none if rule.is_group else view.rules.or_none) is None or view.manager is None:
         return unmet("the HA configuration or the CRM status could not be read")
     moves_guests = view.has_active_master and not view.manager.disarm
-    outcomes = estimate_placement(facts, view).outcomes if moves_guests else {}
+    outcomes = estimate_placement(cluster, view).outcomes if moves_guests else {}
     for sid in current.resources if current else ():
         service, outcome = view.services.get(sid), outcomes.get(sid)
         if service and outcome and (service.target or outcome.kind is OutcomeKind.MOVES):
-            if errors := repeated_migration_failure(facts, service):
+            if errors := repeated_migration_failure(cluster, service):
                 return failed_permanently(f"HA has failed twice to migrate {sid}: {', '.join(errors)}", undone=True)
             return unmet(f"HA has not finished moving {sid} to {service.target or outcome.target}")
     return MET
 
 
-def _is_safe_to_restore(facts: Cluster, *, rule: SuspendedRule) -> Verdict:
+def _is_safe_to_restore(cluster: Cluster, *, rule: SuspendedRule) -> Verdict:
     """Check that HA has finished moving the rule's guests, and that the rule sends none to a node that is unfit."""
-    if not (placed := _guests_are_placed(facts, rule=rule)).met:
+    if not (placed := _guests_are_placed(cluster, rule=rule)).met:
         return placed
-    view = facts.ha
-    for finding in move_findings(facts, view, with_suspended(view, (rule,), suspended=False)):
+    view = cluster.ha
+    for finding in move_findings(cluster, view, with_suspended(view, (rule,), suspended=False)):
         if finding.code == RULE_MOVES_GUEST_TO_UNFIT_NODE:
             return failed_permanently(f"{rule.label} stays suspended, because {finding.message}")
         return unmet(finding.message)

@@ -84,16 +84,16 @@ class Shutdown(Procedure[DrainPlan]):
             yield pvefleet_step(text, TaskCall("node.undrain", self.node))
         yield from stop_steps.stopped_guests_advice(outcome.premise, outcome)
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         yield from node_outage.findings(
-            facts, (self.node,), self.drain_options, here=self.here, command=(self.name, self.node)
+            cluster, (self.node,), self.drain_options, here=self.here, command=(self.name, self.node)
         )
 
-    def plan_details(self, premise: DrainPlan | None, facts: Cluster) -> Details:  # noqa: ARG002
-        return Details(guests=plan_rows(facts, (self.node,), self.drain_options))
+    def plan_details(self, premise: DrainPlan | None, cluster: Cluster) -> Details:  # noqa: ARG002
+        return Details(guests=plan_rows(cluster, (self.node,), self.drain_options))
 
-    def premise(self, facts: Cluster) -> DrainPlan:
-        return plan_drain(facts, self.node, guest_verdicts(facts, self.node, self.drain_options))
+    def premise(self, cluster: Cluster) -> DrainPlan:
+        return plan_drain(cluster, self.node, guest_verdicts(cluster, self.node, self.drain_options))
 
     def lanes(self, premise: DrainPlan) -> Iterator[Lane]:
         """Yield one lane, which powers the node off once all guests have left."""
@@ -111,10 +111,10 @@ class Shutdown(Procedure[DrainPlan]):
         verify = guest_state.verification_step(running, id=f"verify/{self.node}")
         yield Lane((*emptying, noout, self._off(premise), *verify))
 
-    def impact(self, premise: DrainPlan, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: DrainPlan, cluster: Cluster) -> tuple[str, ...]:
         """Return the downtime of the node's guests."""
         return drain_impact(
-            (premise,), until="node.undrain", stalled=stalled_guests(facts, (premise,), powers_off=True)
+            (premise,), until="node.undrain", stalled=stalled_guests(cluster, (premise,), powers_off=True)
         )
 
     def _off(self, premise: DrainPlan) -> ActionStep:
@@ -142,6 +142,6 @@ class Shutdown(Procedure[DrainPlan]):
         )
 
 
-def _holds_or_off(facts: Cluster, *, checks: tuple[Check, ...], node: str) -> Verdict:
+def _holds_or_off(cluster: Cluster, *, checks: tuple[Check, ...], node: str) -> Verdict:
     """Check that a guest was shut down. A resumed run cannot read that from a node that is already off."""
-    return MET if node_outage.is_offline(facts, node=node).met else first_unmet(checks, facts)
+    return MET if node_outage.is_offline(cluster, node=node).met else first_unmet(checks, cluster)

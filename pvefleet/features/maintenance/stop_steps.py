@@ -131,15 +131,15 @@ def start_step(guest: StoppedGuest, node: str, through: str) -> ActionStep:
     )
 
 
-def _runs_only_on_its_owner(facts: Cluster, *, guest: StoppedGuest) -> Verdict:
+def _runs_only_on_its_owner(cluster: Cluster, *, guest: StoppedGuest) -> Verdict:
     """Check that no other node runs an HA guest. HA starts it on its owner, which may have changed since the drain."""
-    owners = unanimous_owners(facts).or_none
+    owners = unanimous_owners(cluster).or_none
     if owners is None:
         return gates.OWNERS_DISAGREE
     if guest.vmid not in owners:
         return unmet(f"guest {guest.vmid} was not found in the guest list")
     start = start_stop.plain_start(PlacedGuest(guest.vmid, guest.type, owners[guest.vmid]))
-    return gates.runs_nowhere_else(facts, guests=(start,))
+    return gates.runs_nowhere_else(cluster, guests=(start,))
 
 
 def stopped_guests_advice(drain: DrainPlan, outcome: Outcome[Any]) -> Fix:
@@ -163,30 +163,30 @@ def undrain_advice(text: str, node: str, outcome: Outcome[Any]) -> Fix:
     return pvefleet_step(text, command, condition=condition), suggest(command)
 
 
-def is_ignored_by_ha(facts: Cluster, *, sid: str) -> Verdict:
+def is_ignored_by_ha(cluster: Cluster, *, sid: str) -> Verdict:
     """Check that ``qm`` and ``pct`` act on the guest themselves, and that the CRM has dropped the resource."""
-    state = _requested_state(facts, sid)
+    state = _requested_state(cluster, sid)
     if state != IGNORED:
         return unmet(f"the requested HA state of {sid} is {state or 'unknown'}, so HA would handle the shutdown")
-    return resource_steps.has_reached_state(facts, sid=sid, state=IGNORED)
+    return resource_steps.has_reached_state(cluster, sid=sid, state=IGNORED)
 
 
-def _is_not_ignored(facts: Cluster, *, sid: str) -> Verdict:
-    state = _requested_state(facts, sid)
+def _is_not_ignored(cluster: Cluster, *, sid: str) -> Verdict:
+    state = _requested_state(cluster, sid)
     return unmet(f"the requested HA state of {sid} is {state or 'unknown'}") if state in (None, IGNORED) else MET
 
 
-def _holds_or_stopped(facts: Cluster, *, checks: tuple[Check, ...], sid: str, node: str, vmid: int) -> Verdict:
+def _holds_or_stopped(cluster: Cluster, *, checks: tuple[Check, ...], sid: str, node: str, vmid: int) -> Verdict:
     """Check an early step of the shutdown. It is obsolete once the resource is ``stopped`` or has left the node."""
-    state = _requested_state(facts, sid)
+    state = _requested_state(cluster, sid)
     if state == IGNORED:
-        return first_unmet(checks, facts)
-    return MET if state == STOPPED else passes_or_guest_left(facts, checks=checks, node=node, vmid=vmid)
+        return first_unmet(checks, cluster)
+    return MET if state == STOPPED else passes_or_guest_left(cluster, checks=checks, node=node, vmid=vmid)
 
 
-def _requested_state(facts: Cluster, sid: str) -> str | None:
+def _requested_state(cluster: Cluster, sid: str) -> str | None:
     """Return the requested state of an HA resource; None if it was not read or is no longer configured."""
-    resource = facts.ha.resources.value.get(sid)
+    resource = cluster.ha.resources.value.get(sid)
     return settings_of(resource).state if resource else None
 
 

@@ -120,23 +120,23 @@ class Undrain(Procedure[UndrainPlan]):
     def summary(self) -> str:
         return f"return {self.node} to service and bring back its guests"
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the blockers: HA takes no orders, a required source was not read, or an import is stale."""
-        orders = crm_accepts_commands(facts)
+        orders = crm_accepts_commands(cluster)
         if not orders.met:
-            yield HA_NOT_PROCESSING_COMMANDS.finding(facts.cluster or "cluster", orders.why)
-        outlook = self._outlook(facts)
+            yield HA_NOT_PROCESSING_COMMANDS.finding(cluster.name or "cluster", orders.why)
+        outlook = self._outlook(cluster)
         sources = {guest.source for guest in outlook.plan.migrations} | {guest.node for guest in outlook.by_ha}
-        yield from transfer_findings(facts, ((source, self.node) for source in sources))
+        yield from transfer_findings(cluster, ((source, self.node) for source in sources))
         yield from doubt_findings(outlook.plan.doubts)
         vmids = [guest.vmid for guest in outlook.plan.migrations] + [guest.vmid for guest in outlook.by_ha]
-        vmids += (vmid for vmid, owner in unanimous_owners(facts).or_else({}).items() if owner == self.node)
-        yield from pending_imports.stale_import_findings(facts, ((self.node, vmid) for vmid in vmids))
+        vmids += (vmid for vmid, owner in unanimous_owners(cluster).or_else({}).items() if owner == self.node)
+        yield from pending_imports.stale_import_findings(cluster, ((self.node, vmid) for vmid in vmids))
 
-    def plan_details(self, premise: UndrainPlan | None, facts: Cluster) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: UndrainPlan | None, cluster: Cluster) -> Details:  # noqa: ARG002
         """Return which guests come back, and why the others do not."""
-        outlook = self._outlook(facts)
-        names = {guest.vmid: guest.name or "" for guest in facts.guests}
+        outlook = self._outlook(cluster)
+        names = {guest.vmid: guest.name or "" for guest in cluster.guests}
         rows = [migration_row(migration) for migration in outlook.plan.migrations]
         rows += [
             GuestMove(guest.vmid, names[guest.vmid], guest.node, self.node, None, 0, True, "", (), how="by HA")
@@ -148,37 +148,37 @@ class Undrain(Procedure[UndrainPlan]):
         ]
         return Details(guests=tuple(sorted(rows, key=lambda row: row.guest)))
 
-    def premise(self, facts: Cluster) -> UndrainPlan:
+    def premise(self, cluster: Cluster) -> UndrainPlan:
         """Return the guests to migrate, start and verify."""
-        if not (member := gates.has_quorum(facts, node=self.node)).met:
+        if not (member := gates.has_quorum(cluster, node=self.node)).met:
             raise Refused(member.why, hint=suggest(TaskCall("cluster.status")))
-        inventory, view = facts.guest_inventory, facts.ha
+        inventory, view = cluster.guest_inventory, cluster.ha
         if not inventory.known or not view.resources.is_read:
             raise Refused(
                 "the guest list or the HA configuration could not be read", hint=suggest(TaskCall("cluster.status"))
             )
-        outlook = self._outlook(facts)
+        outlook = self._outlook(cluster)
         going = outlook.plan.migrations
         # A drain that failed midway may have left an HA resource ignored, and the guest may have moved since.
         ignored = {
             resource.vmid for resource in view.resources.value.values() if resource.state == resource_steps.IGNORED
         }
         owned = {guest.vmid for guest in inventory.guests if guest.node == self.node}
-        stopped = (guest for guest in self.stopped if not site_held_for(facts, guest.vmid))
+        stopped = (guest for guest in self.stopped if not site_held_for(cluster, guest.vmid))
         starts = tuple(guest for guest in stopped if guest.vmid in owned or (guest.ha and guest.vmid in ignored))
         ordered = ",".join(str(migration.vmid) for migration in going if migration.ha)
-        pve_names = facts.names.cluster_names
+        pve_names = cluster.names.cluster_names
         return UndrainPlan(
             node=self.node,
-            through=resource_steps.ha_manager_node(facts, view),
-            rests=not checks.in_service(facts, node=self.node).met,
+            through=resource_steps.ha_manager_node(cluster, view),
+            rests=not checks.in_service(cluster, node=self.node).met,
             going=tuple(migration.vmid for migration in going),
             starts=starts,
             migrations=tuple(migration for migration in going if not migration.ha),
             pve_names=pve_names,
-            noout=ceph_steps.leftover_noout_nodes(facts),
+            noout=ceph_steps.leftover_noout_nodes(cluster),
             by_ha=tuple((guest.vmid, guest.node) for guest in outlook.by_ha),
-            ordered=Migrate(self.node, ordered).premise(facts) if ordered else None,
+            ordered=Migrate(self.node, ordered).premise(cluster) if ordered else None,
             blocked=tuple(outlook.blocked.items()),
             promises=(
                 *(GuestPromise(guest.vmid, guest.type, True, self.node) for guest in outlook.by_ha),
@@ -205,12 +205,12 @@ class Undrain(Procedure[UndrainPlan]):
             give_up=(partial(_can_still_return, node=self.node, promises=premise.promises),),
         )
 
-    def impact(self, premise: UndrainPlan, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: UndrainPlan, cluster: Cluster) -> tuple[str, ...]:
         """Return the downtime of the guests that migrate back, and the guests that are started."""
         started = {guest.vmid for guest in premise.starts}
         migrated = [replace(promise, node=self.node) for promise in premise.promises if promise.vmid not in started]
         return (
-            *migration_impact(migrated, estimate_promised(facts, migrated)),
+            *migration_impact(migrated, estimate_promised(cluster, migrated)),
             *impact_line("started again", premise.starts),
         )
 
@@ -238,10 +238,10 @@ class Undrain(Procedure[UndrainPlan]):
         if premise.noout:
             yield Lane((ceph_steps.unset_noout_step(premise.noout, when_healthy=True),))
 
-    def _outlook(self, facts: Cluster) -> _Outlook:
-        view = facts.ha
-        elsewhere = {guest.vmid: guest for guest in facts.guests if guest.node != self.node}
-        by_ha, staying = self._ha_returns(facts, view, elsewhere)
+    def _outlook(self, cluster: Cluster) -> _Outlook:
+        view = cluster.ha
+        elsewhere = {guest.vmid: guest for guest in cluster.guests if guest.node != self.node}
+        by_ha, staying = self._ha_returns(cluster, view, elsewhere)
         decided = {guest.vmid for guest in by_ha} | staying.keys()
         failed = {int(service.sid.partition(":")[2]) for service in view.services.values() if service.state == "error"}
         blocked = {
@@ -249,7 +249,7 @@ class Undrain(Procedure[UndrainPlan]):
             for vmid in self.evacuated
             if vmid in failed and vmid in elsewhere
         }
-        in_service = checks.in_service(facts, node=self.node).met
+        in_service = checks.in_service(cluster, node=self.node).met
         wanted = []
         for vmid, taker in self.away:
             guest = elsewhere.get(vmid)
@@ -258,13 +258,13 @@ class Undrain(Procedure[UndrainPlan]):
             order = MoveRequest(MIGRATE, sid_of(guest), self.node)
             if guest.node != taker:
                 staying[vmid] = f"the guest was moved to {guest.node} after the drain"
-            elif in_service and sid_of(guest) in view.services and (objection := order.rejection_reason(facts, {})):
+            elif in_service and sid_of(guest) in view.services and (objection := order.rejection_reason(cluster, {})):
                 staying[vmid] = objection
             else:
                 wanted.append(str(vmid))
         plan = MigrationPlan((), ())
         if wanted:
-            plan = migration_plan(facts, ",".join(wanted), self.node, MigrationMode.MIGRATE, with_ha=in_service)
+            plan = migration_plan(cluster, ",".join(wanted), self.node, MigrationMode.MIGRATE, with_ha=in_service)
         blocked |= {guest.vmid: guest.why for guest in plan.staying}
         failback = TaskCall("guest.failback --to", self.node, "--plan")
         blocked |= {
@@ -274,11 +274,11 @@ class Undrain(Procedure[UndrainPlan]):
         return _Outlook(plan, by_ha, blocked, staying)
 
     def _ha_returns(
-        self, facts: Cluster, view: HaModel, elsewhere: Mapping[int, Guest]
+        self, cluster: Cluster, view: HaModel, elsewhere: Mapping[int, Guest]
     ) -> tuple[tuple[Guest, ...], dict[int, str]]:
         """Return the guests that HA brings back once the maintenance ends, and why HA leaves the others."""
         outcomes = estimate_placement(
-            facts, replace(view, node_states={**view.node_states, self.node: "online"})
+            cluster, replace(view, node_states={**view.node_states, self.node: "online"})
         ).outcomes
         returning, staying = [], {}
         failback = fails_back(view)
@@ -298,23 +298,23 @@ class Undrain(Procedure[UndrainPlan]):
         return tuple(returning), staying
 
 
-def _has_left_maintenance(facts: Cluster, *, node: str) -> Verdict:
+def _has_left_maintenance(cluster: Cluster, *, node: str) -> Verdict:
     """Check that maintenance mode is no longer requested. It fails permanently, because no later step disables it."""
-    manager = facts.ha.manager
+    manager = cluster.ha.manager
     requested = manager is not None and node in manager.maintenance_requested
     return failed_permanently(f"{node} is still in maintenance mode") if requested else MET
 
 
-def _can_still_return(facts: Cluster, *, node: str, promises: tuple[GuestPromise, ...]) -> Verdict:
+def _can_still_return(cluster: Cluster, *, node: str, promises: tuple[GuestPromise, ...]) -> Verdict:
     """Check that HA has been asked for what *promises* need. After a refused step it has not, and waiting is futile."""
-    resources = facts.ha.resources.value
+    resources = cluster.ha.resources.value
     not_requested = any(
         promise.running and promise.sid in resources and resources[promise.sid].state in ("stopped", "disabled")
         for promise in promises
     )
-    if _has_left_maintenance(facts, node=node).met and not not_requested:
+    if _has_left_maintenance(cluster, node=node).met and not not_requested:
         return MET
-    verdict = guest_state.guests_as_promised(facts, promises=promises)
+    verdict = guest_state.guests_as_promised(cluster, promises=promises)
     return verdict if verdict.met else failed_permanently(verdict.why)
 
 

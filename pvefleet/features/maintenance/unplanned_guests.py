@@ -23,18 +23,18 @@ READS = frozenset({GUESTS, GUEST_MARKS, HA})
 _BULK_TASKS = ("stopall", "migrateall")
 
 
-def nothing_runs(facts: Cluster, *, node: str, targets: Sequence[Collection[str]] = ()) -> Verdict:
+def nothing_runs(cluster: Cluster, *, node: str, targets: Sequence[Collection[str]] = ()) -> Verdict:
     """Check that no guest has a process on *node*, and that no task is running there.
 
     Args:
         targets: groups of nodes to which the advice may migrate a guest, the best group first. Without a target, the
             advice is to shut the guest down.
     """
-    seen, processes = facts.responding_node(node), facts.node(node).guest_processes.or_none
+    seen, processes = cluster.responding_node(node), cluster.node(node).guest_processes.or_none
     tasks = seen[GUEST_MARKS].tasks.or_none if seen else None
     if processes is None or tasks is None:
         return unmet(f"the running guests and tasks on {node} could not be read")
-    if staying := _staying_guests(facts, node):
+    if staying := _staying_guests(cluster, node):
         advice = partial(_removal_fix, node=node, vmids=staying, targets=targets)
         return blocked(_describe(node, staying), Blocker(staying, advice, destination.READS))
     if processes.running:
@@ -44,11 +44,11 @@ def nothing_runs(facts: Cluster, *, node: str, targets: Sequence[Collection[str]
     return unmet(f"a backup is still running on {node}") if processes.with_process else MET
 
 
-def no_unplanned_guest_stays(facts: Cluster, *, node: str, planned: Collection[int]) -> Verdict:
+def no_unplanned_guest_stays(cluster: Cluster, *, node: str, planned: Collection[int]) -> Verdict:
     """Check that *node* runs no guest besides the *planned* ones, unless HA or a task is going to remove it."""
-    if facts.node(node).guest_processes.or_none is None:
+    if cluster.node(node).guest_processes.or_none is None:
         return unmet(f"the running guests on {node} could not be read")
-    staying = [vmid for vmid in _staying_guests(facts, node) if vmid not in planned]
+    staying = [vmid for vmid in _staying_guests(cluster, node) if vmid not in planned]
     return blocked(_describe(node, staying)) if staying else MET
 
 
@@ -56,9 +56,9 @@ def _describe(node: str, vmids: Sequence[int]) -> str:
     return f"{node} is running {gates.format_vmids(vmids)}, which no remaining step moves or shuts down"
 
 
-def _staying_guests(facts: Cluster, node: str) -> tuple[int, ...]:
+def _staying_guests(cluster: Cluster, node: str) -> tuple[int, ...]:
     """Return the running guests of *node* that are known to have no task, and that HA is not going to move."""
-    seen, processes, ha = facts.responding_node(node), facts.node(node).guest_processes.or_none, facts.ha
+    seen, processes, ha = cluster.responding_node(node), cluster.node(node).guest_processes.or_none, cluster.ha
     tasks = seen[GUEST_MARKS].tasks.or_none if seen else None
     if processes is None or tasks is None or any(task.upid.type in _BULK_TASKS for task in tasks):
         return ()
@@ -68,25 +68,25 @@ def _staying_guests(facts: Cluster, node: str) -> tuple[int, ...]:
     in_error = {sid for sid, service in ha.services.items() if service.state == "error"}
     movable = (resource for resource in ha.resources.value.values() if resource.state != "ignored")
     by_ha = {resource.vmid for resource in movable if is_evacuating and resource.sid not in in_error}
-    return tuple(vmid for vmid in sorted(processes.running - by_ha) if not _has_task(facts, vmid))
+    return tuple(vmid for vmid in sorted(processes.running - by_ha) if not _has_task(cluster, vmid))
 
 
-def _has_task(facts: Cluster, vmid: int) -> bool:
+def _has_task(cluster: Cluster, vmid: int) -> bool:
     """Return whether a task works on the guest. The target of a migration has a process before it owns the guest."""
-    guests = (marked_guest(facts, node=owner.name, vmid=vmid) for owner in facts.responding_nodes)
-    return any(lock_holding_tasks(facts, guest) for guest in guests if guest)
+    guests = (marked_guest(cluster, node=owner.name, vmid=vmid) for owner in cluster.responding_nodes)
+    return any(lock_holding_tasks(cluster, guest) for guest in guests if guest)
 
 
-def _removal_fix(facts: Cluster, *, node: str, vmids: Sequence[int], targets: Sequence[Collection[str]]) -> Fix:
+def _removal_fix(cluster: Cluster, *, node: str, vmids: Sequence[int], targets: Sequence[Collection[str]]) -> Fix:
     """Return the commands that take the guests off *node*. One command covers as many guests as it can."""
-    known = facts.guests_by_vmid
+    known = cluster.guests_by_vmid
     if strays := [vmid for vmid in vmids if vmid not in known or known[vmid].node != node]:
         text = f"{node} does not own {gates.format_vmids(strays)}; find and stop the stray process"
         return (pvefleet_step(text, TaskCall("cluster.check")),)
     shut_down = partial(pvefleet_step, f"shut down {gates.format_vmids(vmids)}", _command("guest.shutdown", vmids))
-    eligible = set(gates.eligible_target_nodes(facts)) - {node}
+    eligible = set(gates.eligible_target_nodes(cluster)) - {node}
     for target in (name for group in targets for name in sorted(eligible.intersection(group))):
-        place = [destination.destination(facts, target, MigrationMode.MIGRATE)]
+        place = [destination.destination(cluster, target, MigrationMode.MIGRATE)]
         results = (place_guest(guest, place).result for guest in largest_first(known[vmid] for vmid in vmids))
         if moved := sorted(move.vmid for move in results if isinstance(move, Migration) and not move.unverified):
             text = f"migrate {gates.format_vmids(moved)} to {target}"

@@ -31,33 +31,33 @@ _KERNEL_PACKAGE = re.compile(r"(?:proxmox|pve)-kernel-([0-9].*-pve)(?:-signed)?"
 _DECISION_TIMEOUT = 120.0
 
 
-def needs_reboot(facts: Cluster, node: str) -> bool | None:
+def needs_reboot(cluster: Cluster, node: str) -> bool | None:
     """Return whether a reboot would change the kernel of *node*, or None if that is unknown."""
-    boot = facts.node(node)[NEXT_BOOT].or_none
+    boot = cluster.node(node)[NEXT_BOOT].or_none
     return None if boot is None else boot.kernel != boot.running
 
 
-def needs_upgrade(facts: Cluster, node: str) -> bool | None:
+def needs_upgrade(cluster: Cluster, node: str) -> bool | None:
     """Return whether apt would change a package according to the current package lists, or None if that is unknown."""
-    state, upgrade = facts.node(node)[PACKAGES].or_none, facts.node(node)[UPGRADE].or_none
+    state, upgrade = cluster.node(node)[PACKAGES].or_none, cluster.node(node)[UPGRADE].or_none
     if state is None or upgrade is None:
         return None
     return bool(state.half_done or upgrade.installs or upgrade.removals)
 
 
-def is_idle(facts: Cluster, node: str, *, update: bool) -> bool:
+def is_idle(cluster: Cluster, node: str, *, update: bool) -> bool:
     """Return whether *node* is known to have no pending kernel and, with *update*, nothing to upgrade."""
-    return needs_reboot(facts, node) is False and (not update or needs_upgrade(facts, node) is False)
+    return needs_reboot(cluster, node) is False and (not update or needs_upgrade(cluster, node) is False)
 
 
-def cheaper_remedies(facts: Cluster, nodes: Sequence[str], *, update: bool) -> Iterator[Finding]:
+def cheaper_remedies(cluster: Cluster, nodes: Sequence[str], *, update: bool) -> Iterator[Finding]:
     """Yield a finding for each node whose reboot would not change its kernel."""
     for node in nodes:
-        if is_idle(facts, node, update=update):
+        if is_idle(cluster, node, update=update):
             packages = ", and nothing to upgrade according to its current package lists" if update else ""
             arguments = (*nodes, *(("--update",) if update else ()))
             yield REBOOT_NOT_NEEDED.finding(node, f"{node} has no pending kernel{packages}", nodes=arguments)
-        elif update and _can_upgrade_in_place(facts, node):
+        elif update and _can_upgrade_in_place(cluster, node):
             yield REBOOT_NOT_NEEDED.finding(
                 node,
                 f"the pending upgrade of {node} does not change its kernel",
@@ -69,20 +69,20 @@ def cheaper_remedies(facts: Cluster, nodes: Sequence[str], *, update: bool) -> I
             )
 
 
-def restarts_corosync(facts: Cluster, node: str) -> bool:
+def restarts_corosync(cluster: Cluster, node: str) -> bool:
     """Return whether the pending upgrade of *node* includes corosync, whose package restarts it if it runs."""
-    if facts.is_standalone:
+    if cluster.is_standalone:
         return False
-    upgrade = facts.node(node)[UPGRADE].or_none
+    upgrade = cluster.node(node)[UPGRADE].or_none
     return upgrade is not None and any(package.name == "corosync" for package in upgrade.installs)
 
 
-def _can_upgrade_in_place(facts: Cluster, node: str) -> bool:
+def _can_upgrade_in_place(cluster: Cluster, node: str) -> bool:
     """Return whether ``node.update`` would accept the pending upgrade of *node*, and leave no kernel pending."""
     return (
-        update_packages.upgrade_is_allowed(facts, node=node).met
-        and not restarts_corosync(facts, node)
-        and pending_packages(facts, node).needs_reboot is False
+        update_packages.upgrade_is_allowed(cluster, node=node).met
+        and not restarts_corosync(cluster, node)
+        and pending_packages(cluster, node).needs_reboot is False
     )
 
 
@@ -117,24 +117,24 @@ def decision_step(
     )
 
 
-def _need_is_known(facts: Cluster, *, node: str, number: int, reboots: bool) -> Verdict:
-    if needs_upgrade(facts, node) is None:
+def _need_is_known(cluster: Cluster, *, node: str, number: int, reboots: bool) -> Verdict:
+    if needs_upgrade(cluster, node) is None:
         return unmet(f"the pending upgrades of {node} could not be read")
-    if (update_packages.apt_update_count(facts, node) or 0) < number:
+    if (update_packages.apt_update_count(cluster, node) or 0) < number:
         return unmet(f"apt-get update has not finished on {node}")
-    return unmet(f"the kernels of {node} could not be read") if reboots and needs_reboot(facts, node) is None else MET
+    return unmet(f"the kernels of {node} could not be read") if reboots and needs_reboot(cluster, node) is None else MET
 
 
-def _has_nothing_to_do(facts: Cluster, *, node: str, reboots: bool) -> Verdict:
-    if needs_upgrade(facts, node) is not False:
+def _has_nothing_to_do(cluster: Cluster, *, node: str, reboots: bool) -> Verdict:
+    if needs_upgrade(cluster, node) is not False:
         return unmet("package changes are pending")
-    if reboots and needs_reboot(facts, node) is not False:
+    if reboots and needs_reboot(cluster, node) is not False:
         return unmet("a kernel is pending")
     return Verdict(True, "nothing to upgrade" + (" and no pending kernel" if reboots else ""))
 
 
-def _needs_no_drain(facts: Cluster, *, node: str) -> Verdict:
-    if needs_upgrade(facts, node) or needs_reboot(facts, node):
+def _needs_no_drain(cluster: Cluster, *, node: str) -> Verdict:
+    if needs_upgrade(cluster, node) or needs_reboot(cluster, node):
         return failed_permanently(
             f"{node} needs an upgrade or a reboot, but not all of its guests can be migrated. "
             f"Show the blockers: {PROGRAM} node.reboot {node} --update --plan"
@@ -142,38 +142,40 @@ def _needs_no_drain(facts: Cluster, *, node: str) -> Verdict:
     return MET
 
 
-def pending_packages(facts: Cluster, node: str) -> NodePackages:
+def pending_packages(cluster: Cluster, node: str) -> NodePackages:
     """Return what an upgrade of *node* would change according to its current package lists."""
-    upgrade, boot = facts.node(node)[UPGRADE].or_none, facts.node(node)[NEXT_BOOT].or_none
+    upgrade, boot = cluster.node(node)[UPGRADE].or_none, cluster.node(node)[NEXT_BOOT].or_none
     if upgrade is None or boot is None:
         boot = None
     else:
         matches = (_KERNEL_PACKAGE.fullmatch(package.name) for package in upgrade.installs)
         boot = replace(boot, installed=(*boot.installed, *(match[1] for match in matches if match)))
     changes = None if upgrade is None else (*upgrade.installs, *upgrade.removals)
-    return _node_packages(facts, node, changes, upgrade, boot)
+    return _node_packages(cluster, node, changes, upgrade, boot)
 
 
 def package_results(outcome: Outcome[Any], since: Mapping[str, int]) -> Details:
     """Return each node's package changes, pending kernel and kept configuration files."""
     if outcome.reverted or not outcome.observe:
         return Details()
-    facts = outcome.observe(frozenset({PACKAGES, PACKAGE_CHANGES, UPGRADE, NEXT_BOOT, LISTS_AGE}))
-    packages = tuple(_upgrade_result(facts, node, since[node]) for node in sorted(since))
+    cluster = outcome.observe(frozenset({PACKAGES, PACKAGE_CHANGES, UPGRADE, NEXT_BOOT, LISTS_AGE}))
+    packages = tuple(_upgrade_result(cluster, node, since[node]) for node in sorted(since))
     if not outcome.done:
         return Details(packages=packages)
     skipped = [node for node in sorted(since) if outcome.phases.get(f"needed/{node}") == SKIPPED]
     notes = [f"skipped, because there was nothing to do: {listed(skipped)}"] if skipped else []
-    return Details(packages=packages, notes=(*notes, *update_packages.kept_files(facts, tuple(since))))
+    return Details(packages=packages, notes=(*notes, *update_packages.kept_files(cluster, tuple(since))))
 
 
-def _upgrade_result(facts: Cluster, node: str, since: int) -> NodePackages:
-    changes = _changes_made(facts, node, update_packages.upgrade_number(since))
-    return _node_packages(facts, node, changes, facts.node(node)[UPGRADE].or_none, facts.node(node)[NEXT_BOOT].or_none)
+def _upgrade_result(cluster: Cluster, node: str, since: int) -> NodePackages:
+    changes = _changes_made(cluster, node, update_packages.upgrade_number(since))
+    return _node_packages(
+        cluster, node, changes, cluster.node(node)[UPGRADE].or_none, cluster.node(node)[NEXT_BOOT].or_none
+    )
 
 
-def _changes_made(facts: Cluster, node: str, number: int) -> tuple[PackageChange, ...] | None:
-    state, record = facts.node(node)[PACKAGES].or_none, facts.node(node)[PACKAGE_CHANGES].or_none
+def _changes_made(cluster: Cluster, node: str, number: int) -> tuple[PackageChange, ...] | None:
+    state, record = cluster.node(node)[PACKAGES].or_none, cluster.node(node)[PACKAGE_CHANGES].or_none
     if state is None or record is None:
         return None
     if record.number == number:
@@ -183,7 +185,7 @@ def _changes_made(facts: Cluster, node: str, number: int) -> tuple[PackageChange
 
 
 def _node_packages(
-    facts: Cluster,
+    cluster: Cluster,
     node: str,
     changes: tuple[PackageChange, ...] | None,
     upgrade: Upgrade | None,
@@ -196,5 +198,5 @@ def _node_packages(
         held_back=None if upgrade is None else upgrade.held_back,
         needs_reboot=None if boot is None else boot.kernel != boot.running,
         kernel=boot.kernel if boot else "",
-        lists_age=facts.node(node)[LISTS_AGE].or_none,
+        lists_age=cluster.node(node)[LISTS_AGE].or_none,
     )

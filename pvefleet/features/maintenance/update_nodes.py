@@ -108,41 +108,41 @@ class Update(Procedure[UpdatePremise]):
         """A node that has failed must not prevent aborting the run."""
         return SpecialHosts(optional_for_undo=self.nodes)
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        yield from update_packages.findings(facts, self.nodes)
-        if not (crm := crm_accepts_commands(facts)).met:
-            yield HA_NOT_PROCESSING_COMMANDS.finding(facts.cluster or "cluster", crm.why)
-        for node in self._armed_restarts(facts):
-            message = f"the upgrade restarts corosync, and {cluster_health.describe_watchdog(facts, node)}"
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        yield from update_packages.findings(cluster, self.nodes)
+        if not (crm := crm_accepts_commands(cluster)).met:
+            yield HA_NOT_PROCESSING_COMMANDS.finding(cluster.name or "cluster", crm.why)
+        for node in self._armed_restarts(cluster):
+            message = f"the upgrade restarts corosync, and {cluster_health.describe_watchdog(cluster, node)}"
             yield RESTART_WATCHDOG_ARMED.finding(node, message, fix=(self._drain_fix,))
-        restarts = any(update_need.restarts_corosync(facts, node) for node in self.nodes)
-        if restarts and restart_corosync.is_two_node_without_qdevice(facts):
+        restarts = any(update_need.restarts_corosync(cluster, node) for node in self.nodes)
+        if restarts and restart_corosync.is_two_node_without_qdevice(cluster):
             message = "the upgrade restarts corosync, so the two-node cluster briefly loses quorum"
-            yield RESTART_LOSES_QUORUM.finding(facts.cluster or "cluster", message, fix=missing_votes_fix(facts))
+            yield RESTART_LOSES_QUORUM.finding(cluster.name or "cluster", message, fix=missing_votes_fix(cluster))
 
-    def premise(self, facts: Cluster) -> UpdatePremise:
-        if not (healthy := first_unmet(_HEALTHY, facts)).met:
+    def premise(self, cluster: Cluster) -> UpdatePremise:
+        if not (healthy := first_unmet(_HEALTHY, cluster)).met:
             raise Refused(healthy.why, hint=suggest(self.traits.status_command))
-        if self._armed_restarts(facts) and cluster_health.link_count(facts) < _SAFE_LINKS:
+        if self._armed_restarts(cluster) and cluster_health.link_count(cluster) < _SAFE_LINKS:
             raise Refused(
                 "with only one corosync link, the risk of an armed watchdog cannot be accepted",
                 hint=run_next(self._drain_fix.command),
             )
-        if facts.is_standalone:
-            return UpdatePremise((_turn_of(facts, self.nodes[0]),), False, _MIN_STABLE_SECONDS, is_standalone=True)
-        timers = cluster_timers(facts)
+        if cluster.is_standalone:
+            return UpdatePremise((_turn_of(cluster, self.nodes[0]),), False, _MIN_STABLE_SECONDS, is_standalone=True)
+        timers = cluster_timers(cluster)
         if timers is None:
             raise Refused("the corosync timeouts could not be read on any node")
-        turns = tuple(_turn_of(facts, node) for node in votes.corosync_restart_order(facts, self.nodes))
+        turns = tuple(_turn_of(cluster, node) for node in votes.corosync_restart_order(cluster, self.nodes))
         stable_for = max(_MIN_STABLE_SECONDS, 2 * (timers.worst_case - timers.token))
-        return UpdatePremise(turns, qdevice.is_qdevice_voting(facts).met, stable_for)
+        return UpdatePremise(turns, qdevice.is_qdevice_voting(cluster).met, stable_for)
 
-    def plan_details(self, premise: UpdatePremise | None, facts: Cluster) -> Details:  # noqa: ARG002
-        return Details(packages=tuple(update_need.pending_packages(facts, node) for node in self.nodes))
+    def plan_details(self, premise: UpdatePremise | None, cluster: Cluster) -> Details:  # noqa: ARG002
+        return Details(packages=tuple(update_need.pending_packages(cluster, node) for node in self.nodes))
 
-    def impact(self, premise: UpdatePremise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: UpdatePremise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         lines = ["guests keep running on their nodes; upgraded services restart, which can close open consoles"]
-        if armed := [node for node in self.nodes if node in cluster_health.armed_nodes(facts)]:
+        if armed := [node for node in self.nodes if node in cluster_health.armed_nodes(cluster)]:
             lines.append(f"worst case: if corosync or pmxcfs does not restart, HA fences the node ({listed(armed)})")
         return tuple(lines)
 
@@ -169,10 +169,10 @@ class Update(Procedure[UpdatePremise]):
         command = TaskCall("node.reboot", *self.nodes, "--update", "--if-needed")
         return pvefleet_step("Drain each node for its upgrade, and reboot it", command)
 
-    def _armed_restarts(self, facts: Cluster) -> list[str]:
+    def _armed_restarts(self, cluster: Cluster) -> list[str]:
         """Return the nodes on which the upgrade would restart corosync while the HA watchdog is armed."""
-        armed = cluster_health.armed_nodes(facts)
-        return [node for node in self.nodes if node in armed and update_need.restarts_corosync(facts, node)]
+        armed = cluster_health.armed_nodes(cluster)
+        return [node for node in self.nodes if node in armed and update_need.restarts_corosync(cluster, node)]
 
     def _corosync_gate(self, turn: UpdateTurn) -> Check:
         return partial(_corosync_risk_is_accepted, node=turn.node, accepted=self.accepted)
@@ -249,24 +249,24 @@ class Update(Procedure[UpdatePremise]):
             yield from (self._drain_fix, *run_next(self._drain_fix.command))
 
 
-def _turn_of(facts: Cluster, node: str) -> UpdateTurn:
-    lists = update_packages.apt_update_count(facts, node)
-    states = {unit: service_state(facts.node(node), unit) for unit in (*WEB_DAEMONS, SCHEDULER, *HA_DAEMONS)}
+def _turn_of(cluster: Cluster, node: str) -> UpdateTurn:
+    lists = update_packages.apt_update_count(cluster, node)
+    states = {unit: service_state(cluster.node(node), unit) for unit in (*WEB_DAEMONS, SCHEDULER, *HA_DAEMONS)}
     if lists is None or not all(state.is_read for state in states.values()):
         raise Refused(f"the {'package' if lists is None else 'service'} status of {node} could not be read")
-    promises = guest_state.promise_unchanged(guest for guest in facts.guests if guest.node == node)
+    promises = guest_state.promise_unchanged(guest for guest in cluster.guests if guest.node == node)
     services = tuple(unit for unit, state in states.items() if state.value.is_up)
     return UpdateTurn(node, lists, services, tuple(promise for promise in promises if promise.running))
 
 
-def _corosync_risk_is_accepted(facts: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
+def _corosync_risk_is_accepted(cluster: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
     """Check the rules of ``cluster.restart-corosync`` for the watchdog and quorum, if corosync is upgraded."""
-    if not update_need.restarts_corosync(facts, node):
+    if not update_need.restarts_corosync(cluster, node):
         return MET
-    if not (healthy := first_unmet(_HEALTHY, facts)).met:
+    if not (healthy := first_unmet(_HEALTHY, cluster)).met:
         return healthy
     rules = (restart_corosync.watchdog_allows_restart, restart_corosync.quorum_allows_restart)
-    verdict = first_unmet(tuple(partial(rule, node=node, accepted=accepted) for rule in rules), facts)
+    verdict = first_unmet(tuple(partial(rule, node=node, accepted=accepted) for rule in rules), cluster)
     if verdict.met:
         return MET
     return failed_permanently(
@@ -275,29 +275,29 @@ def _corosync_risk_is_accepted(facts: Cluster, *, node: str, accepted: Sequence[
     )
 
 
-def _corosync_would_restart(facts: Cluster, *, node: str) -> Verdict:
+def _corosync_would_restart(cluster: Cluster, *, node: str) -> Verdict:
     """Check that corosync would start and rejoin the cluster, if it is upgraded."""
     checks = (cluster_health.is_config_valid, cluster_health.has_cluster_authkey, cluster_health.has_space_for_corosync)
-    if not update_need.restarts_corosync(facts, node):
+    if not update_need.restarts_corosync(cluster, node):
         return MET
-    return first_unmet((cluster_health.all_run_same_config, *(partial(check, node=node) for check in checks)), facts)
+    return first_unmet((cluster_health.all_run_same_config, *(partial(check, node=node) for check in checks)), cluster)
 
 
-def _no_task_runs(facts: Cluster, *, node: str) -> Verdict:
+def _no_task_runs(cluster: Cluster, *, node: str) -> Verdict:
     """Check that no task runs on *node*. A task that ends while pmxcfs restarts can leave its guest locked."""
-    tasks = facts.node(node)[GUEST_MARKS].tasks.value
+    tasks = cluster.node(node)[GUEST_MARKS].tasks.value
     busy = [task.upid.type for task in tasks if task.upid.type not in CONSOLE_TASKS]
     return unmet(f"a task is still running on {node}: {busy[0]}") if busy else MET
 
 
-def _services_are_active(facts: Cluster, *, node: str, services: Sequence[str]) -> Verdict:
-    down = [unit for unit in services if service_state(facts.node(node), unit).value is not ServiceState.RUNNING]
+def _services_are_active(cluster: Cluster, *, node: str, services: Sequence[str]) -> Verdict:
+    down = [unit for unit in services if service_state(cluster.node(node), unit).value is not ServiceState.RUNNING]
     return unmet(f"services are not running on {node} after the upgrade: {', '.join(down)}") if down else MET
 
 
-def _lrm_has_resumed(facts: Cluster, *, node: str) -> Verdict:
+def _lrm_has_resumed(cluster: Cluster, *, node: str) -> Verdict:
     """Check that the LRM has restarted, and that the CRM has unfrozen the node's HA resources."""
-    model = facts.ha
+    model = cluster.ha
     if model.has_resources and any(
         lrm.name == node and lrm.status and lrm.status.mode == "restart" for lrm in model.lrms
     ):

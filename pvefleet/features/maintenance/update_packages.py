@@ -95,15 +95,15 @@ over
 """
 
 
-def apt_update_count(facts: Cluster, node: str) -> int | None:
+def apt_update_count(cluster: Cluster, node: str) -> int | None:
     """Return how many times pvefleet has run ``apt-get update`` on *node*, or None if that was not read."""
-    state = facts.node(node)[PACKAGES].or_none
+    state = cluster.node(node)[PACKAGES].or_none
     return state.lists_read if state else None
 
 
-def findings(facts: Cluster, nodes: tuple[str, ...]) -> Iterator[Finding]:
+def findings(cluster: Cluster, nodes: tuple[str, ...]) -> Iterator[Finding]:
     """Yield what blocks the upgrades according to the current package lists, and the packages that would be removed."""
-    for node in (member for member in facts.responding_nodes if member.name in nodes):
+    for node in (member for member in cluster.responding_nodes if member.name in nodes):
         state, upgrade = node[PACKAGES].or_none, node[UPGRADE_SECTION].or_none
         if state and state.half_done:
             yield PACKAGES_PARTLY_INSTALLED.finding(node.name, _partial_install_message(node.name, state))
@@ -118,10 +118,10 @@ def findings(facts: Cluster, nodes: tuple[str, ...]) -> Iterator[Finding]:
             yield UPGRADE_REMOVES_PACKAGES.finding(node.name, f"an upgrade of {node.name} would remove {_named(names)}")
 
 
-def upgrade_is_allowed(facts: Cluster, *, node: str) -> Verdict:
+def upgrade_is_allowed(cluster: Cluster, *, node: str) -> Verdict:
     """Check that no package is partially installed, and that Proxmox VE stays installed in its major release."""
-    seen = facts.responding_node(node)
-    state = facts.node(node)[PACKAGES].or_none
+    seen = cluster.responding_node(node)
+    state = cluster.node(node)[PACKAGES].or_none
     if seen is None or state is None:
         return unmet(f"the package status of {node} could not be read")
     if state.half_done:
@@ -135,48 +135,48 @@ def upgrade_is_allowed(facts: Cluster, *, node: str) -> Verdict:
     return failed_permanently(_other_release(node, major)) if major else MET
 
 
-def _allowed_by_new_lists(facts: Cluster, *, node: str) -> Verdict:
+def _allowed_by_new_lists(cluster: Cluster, *, node: str) -> Verdict:
     """Check that the new package lists allow an upgrade. The simulation is unreliable while they are downloading."""
-    progress = _progress(facts, node, LISTS)
-    return unmet(progress) if progress else upgrade_is_allowed(facts, node=node)
+    progress = _progress(cluster, node, LISTS)
+    return unmet(progress) if progress else upgrade_is_allowed(cluster, node=node)
 
 
-def _lists_are_new(facts: Cluster, *, node: str, number: int) -> Verdict:
+def _lists_are_new(cluster: Cluster, *, node: str, number: int) -> Verdict:
     """Check that update *number* of the package lists has finished. An unreachable node is updated in its own turn."""
-    if not any(member.name == node for member in facts.responding_nodes):
+    if not any(member.name == node for member in cluster.responding_nodes):
         return MET
-    found = apt_update_count(facts, node)
+    found = apt_update_count(cluster, node)
     if found is not None and found >= number:
         return MET
-    return unmet(_progress(facts, node, LISTS) or f"apt-get update has not finished on {node}")
+    return unmet(_progress(cluster, node, LISTS) or f"apt-get update has not finished on {node}")
 
 
-def is_upgraded(facts: Cluster, *, node: str, number: int) -> Verdict:
+def is_upgraded(cluster: Cluster, *, node: str, number: int) -> Verdict:
     """Check that all packages were upgraded from the lists of update *number*, and none is partially installed."""
-    state = facts.node(node)[PACKAGES].value
+    state = cluster.node(node)[PACKAGES].value
     if state.upgraded >= number and not state.half_done:
         return MET
     # Partially installed packages are normal while apt is running.
     problem = _partial_install_message(node, state) if state.half_done else ""
-    return unmet(_progress(facts, node, UPGRADE) or problem or f"the package upgrade has not finished on {node}")
+    return unmet(_progress(cluster, node, UPGRADE) or problem or f"the package upgrade has not finished on {node}")
 
 
-def _progress(facts: Cluster, node: str, name: str) -> str:
+def _progress(cluster: Cluster, node: str, name: str) -> str:
     """Return the last line that the task *name* has printed, or an empty string if the task is not running."""
-    task = detached_tasks.task_on(facts, node=node, task=name)
+    task = detached_tasks.task_on(cluster, node=node, task=name)
     return f"{node}: {task.last_line or 'apt is running'}" if task and task.running else ""
 
 
-def _apt_succeeded(facts: Cluster, *, node: str, task: str, done: Check) -> Verdict:
+def _apt_succeeded(cluster: Cluster, *, node: str, task: str, done: Check) -> Verdict:
     """Check that apt has succeeded. If a power loss destroyed the exit status, the script's marker file proves it."""
-    ended = detached_tasks.not_failed(facts, node=node, task=task)
-    return MET if ended.final and done(facts).met else ended
+    ended = detached_tasks.not_failed(cluster, node=node, task=task)
+    return MET if ended.final and done(cluster).met else ended
 
 
-def _upgrade_succeeded(facts: Cluster, *, node: str, number: int) -> Verdict:
+def _upgrade_succeeded(cluster: Cluster, *, node: str, number: int) -> Verdict:
     """Check that the upgrade has succeeded. If it left packages partially installed, also report the fix."""
-    ended = _apt_succeeded(facts, node=node, task=UPGRADE, done=partial(is_upgraded, node=node, number=number))
-    state = facts.node(node)[PACKAGES].or_none
+    ended = _apt_succeeded(cluster, node=node, task=UPGRADE, done=partial(is_upgraded, node=node, number=number))
+    state = cluster.node(node)[PACKAGES].or_none
     return (
         failed_permanently(f"{ended.why}; {_repair_message(node, state)}")
         if ended.final and state and state.half_done
@@ -184,10 +184,10 @@ def _upgrade_succeeded(facts: Cluster, *, node: str, number: int) -> Verdict:
     )
 
 
-def kept_files(facts: Cluster, nodes: tuple[str, ...]) -> Iterator[str]:
+def kept_files(cluster: Cluster, nodes: tuple[str, ...]) -> Iterator[str]:
     """Yield a line for each node on which locally modified configuration files were kept."""
     for node in nodes:
-        state = facts.node(node)[PACKAGES].or_none
+        state = cluster.node(node)[PACKAGES].or_none
         if state is None:
             yield f"could not check which modified configuration files were kept on {node}; look for *.dpkg-dist files"
         elif state.kept:
@@ -302,10 +302,10 @@ def upgrade_step(
     )
 
 
-def _partial_install_fix(facts: Cluster, *, node: str) -> Fix:
+def _partial_install_fix(cluster: Cluster, *, node: str) -> Fix:
     """Return the repair of an interrupted dpkg. Partially installed packages are normal while apt is running."""
-    state = facts.node(node)[PACKAGES].or_none
-    if state is None or not state.half_done or not detached_tasks.is_not_running(facts, node=node, task=UPGRADE).met:
+    state = cluster.node(node)[PACKAGES].or_none
+    if state is None or not state.half_done or not detached_tasks.is_not_running(cluster, node=node, task=UPGRADE).met:
         return ()
     return (native_step(f"Complete the installation on {node}", _REPAIR_COMMAND, node=node),)
 

@@ -42,9 +42,9 @@ def select_candidates(
     )
 
 
-def with_default_link(facts: Cluster, chosen: Sequence[Candidate]) -> tuple[Candidate, ...]:
+def with_default_link(cluster: Cluster, chosen: Sequence[Candidate]) -> tuple[Candidate, ...]:
     """Return *chosen* with a default link 0 for nodes without links: the node's resolved hostname, as in ``pvecm``."""
-    names = {node.name: node[PREFLIGHT].names.or_none for node in facts.responding_nodes if node.has(PREFLIGHT)}
+    names = {node.name: node[PREFLIGHT].names.or_none for node in cluster.responding_nodes if node.has(PREFLIGHT)}
     own_addresses = {name: resolved[0].addresses for name, resolved in names.items() if resolved}
     return tuple(
         replace(candidate, links=((0, own_addresses[candidate.name][0]),))
@@ -54,6 +54,6 @@ def with_default_link(facts: Cluster, chosen: Sequence[Candidate]) -> tuple[Cand
     )
 
 
-def founder_first(facts: Cluster, entries: Sequence[NodeEntry]) -> list[NodeEntry]:
+def founder_first(cluster: Cluster, entries: Sequence[NodeEntry]) -> list[NodeEntry]:
     """Return *entries* with the nodes that have guests first. Only the node that creates a cluster keeps its guests."""
-    return sorted(entries, key=lambda entry: not facts.node(entry.name).known_guests.or_none)
+    return sorted(entries, key=lambda entry: not cluster.node(entry.name).known_guests.or_none)

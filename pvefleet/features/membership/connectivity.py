@@ -154,15 +154,15 @@ def _datagram_arrived(
     return False if ended - began >= MIN_OVERLAP_SECONDS else None
 
 
-def select_participants(facts: Cluster, candidates: Sequence[Candidate]) -> tuple[Participant, ...]:
+def select_participants(cluster: Cluster, candidates: Sequence[Candidate]) -> tuple[Participant, ...]:
     """Return each responding member or candidate, with those of its link addresses that are configured on it."""
-    record = cluster_conf(facts)
+    record = cluster_conf(cluster)
     links = {node.name: node.addresses for node in record.conf.nodes if node.name} if record else {}
-    cluster_nodes = {node.name for node in restrict_to_nodelist(facts).nodes}
-    offline = _offline_nodes(facts)
+    cluster_nodes = {node.name for node in restrict_to_nodelist(cluster).nodes}
+    offline = _offline_nodes(cluster)
     chosen = {candidate.name: candidate.links for candidate in candidates}
     found = []
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         node_links = links.get(node.pve_name, ()) if node.name in cluster_nodes else chosen.get(node.name, ())
         mtu_by_address = own_addresses(node)
         ends = tuple(
@@ -177,15 +177,15 @@ def select_participants(facts: Cluster, candidates: Sequence[Candidate]) -> tupl
     return tuple(found)
 
 
-def supplement_from_facts(facts: Cluster, pairs: Pairs) -> Pairs:
+def supplement_from_facts(cluster: Cluster, pairs: Pairs) -> Pairs:
     """Return *pairs* with SSH trust added from the key files, and the state of links between members from corosync."""
     up = {
         (row.source, row.target, row.link): row.state is LinkState.CONNECTED
-        for row in link_rows(facts, restrict_to_nodelist(facts).membership)
+        for row in link_rows(cluster, restrict_to_nodelist(cluster).membership)
         if row.state is not LinkState.UNKNOWN
     }
-    nodes = {node.name: node for node in facts.responding_nodes}
-    offline = _offline_nodes(facts)
+    nodes = {node.name: node for node in cluster.responding_nodes}
+    offline = _offline_nodes(cluster)
 
     def complete(pair: Pair) -> Pair:
         paths = pair.paths
@@ -200,9 +200,9 @@ def supplement_from_facts(facts: Cluster, pairs: Pairs) -> Pairs:
     return replace(pairs, all=tuple(complete(pair) for pair in pairs.all))
 
 
-def _offline_nodes(facts: Cluster) -> frozenset[str]:
+def _offline_nodes(cluster: Cluster) -> frozenset[str]:
     """Return the listed nodes that are offline. Their corosync link state says nothing about the network."""
-    cluster_membership = restrict_to_nodelist(facts).membership
+    cluster_membership = restrict_to_nodelist(cluster).membership
     online_ids = cluster_membership.main.members if cluster_membership.main else frozenset()
     return frozenset(peer.name for peer in cluster_membership.peers if peer.nodeid not in online_ids)
 

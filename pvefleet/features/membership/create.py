@@ -58,11 +58,11 @@ class CreateCluster(Procedure[CreatePremise]):
         if outcome.applied:
             yield pvefleet_step("", TaskCall("-H NODE cluster.join"), condition="To add another node to the cluster")
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        yield from preflight.create_findings(facts, founder=self.founder)
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        yield from preflight.create_findings(cluster, founder=self.founder)
 
-    def premise(self, facts: Cluster) -> CreatePremise:
-        return CreatePremise(facts.cluster)
+    def premise(self, cluster: Cluster) -> CreatePremise:
+        return CreatePremise(cluster.name)
 
     def lanes(self, premise: CreatePremise) -> Iterator[Lane]:
         node = self.founder.name

@@ -61,13 +61,13 @@ class FormerGuest:
     pool: UnavailablePool | None = None
 
 
-def former_guests(facts: Cluster, node: ClusterNode, members: Sequence[ClusterNode]) -> list[FormerGuest]:
+def former_guests(cluster: Cluster, node: ClusterNode, members: Sequence[ClusterNode]) -> list[FormerGuest]:
     """Return the guests that any of the *members* assigns to *node*."""
-    return [_check_disks(facts, node.name, vmid) for vmid in sorted(assigned_by_any(facts, members, node.name))]
+    return [_check_disks(cluster, node.name, vmid) for vmid in sorted(assigned_by_any(cluster, members, node.name))]
 
 
-def _check_disks(facts: Cluster, node: str, vmid: int) -> FormerGuest:
-    view = facts.replication
+def _check_disks(cluster: Cluster, node: str, vmid: int) -> FormerGuest:
+    view = cluster.replication
     conf, storages, owner = view.configs.get(vmid), view.storages.or_none, view.owners.get(node)
     if conf is None or storages is None:
         return FormerGuest(vmid, Disks.NOT_CHECKED, "disks not checked: its configuration was not read")
@@ -93,12 +93,12 @@ def _check_disks(facts: Cluster, node: str, vmid: int) -> FormerGuest:
     return FormerGuest(vmid, Disks.FOUND, f"all local disks exist on {node}")
 
 
-def former_guest_findings(facts: Cluster, node: ClusterNode, members: Sequence[ClusterNode]) -> Iterator[Finding]:
+def former_guest_findings(cluster: Cluster, node: ClusterNode, members: Sequence[ClusterNode]) -> Iterator[Finding]:
     """Yield a finding if *node* would inherit guests. Its fix depends on whether their disks exist."""
-    guests = former_guests(facts, node, members)
+    guests = former_guests(cluster, node, members)
     if not guests:
         return
-    is_separated = has_kept_cluster_files(facts, node)
+    is_separated = has_kept_cluster_files(cluster, node)
     join = (pvefleet_step("Join the node", _JOIN_COMMAND),) if is_separated else _JOIN
     missing = [guest for guest in guests if guest.disks is Disks.MISSING]
     unchecked = [guest for guest in guests if guest.disks is Disks.NOT_CHECKED]
@@ -121,7 +121,7 @@ def former_guest_findings(facts: Cluster, node: ClusterNode, members: Sequence[C
         state, reason, fix = "all their disks exist", "disks exist", join
     origin = "from before its separation" if is_separated else "of its former installation"
     message = f"{node.name} would own {count(len(guests), 'guest')} {origin}: {state}"
-    replicas = {vmid: lost.replicas[0].node for vmid, lost in guests_without_disks(facts).items()}
+    replicas = {vmid: lost.replicas[0].node for vmid, lost in guests_without_disks(cluster).items()}
     evidence = [
         f"guest {guest.vmid}: {guest.detail}"
         + (f"; {replicas[guest.vmid]} has a replica" if guest.vmid in replicas else "")
@@ -136,16 +136,16 @@ def former_guest_findings(facts: Cluster, node: ClusterNode, members: Sequence[C
         affected=[guest.vmid for guest in guests],
         member=members[0].name,
         name=node.pve_name,
-        arguments=_join_options(facts, node.name, reason),
+        arguments=_join_options(cluster, node.name, reason),
     )
 
 
-def overwritten_data_findings(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
+def overwritten_data_findings(cluster: Cluster, node: ClusterNode) -> Iterator[Finding]:
     """Yield a finding for each volume on *node* of a guest that was recovered elsewhere and replicates back to it."""
-    owner = facts.replication.owners.get(node.name)
+    owner = cluster.replication.owners.get(node.name)
     if owner is None or not owner.disks:
         return
-    for guest in displaced_guests(facts, node.name):
+    for guest in displaced_guests(cluster, node.name):
         if guest.confirmed and guest.at_risk and not guest.new_job:
             for dataset in sorted(datasets_of_guest(owner.disks, guest.job.guest)):
                 root, _, name = dataset.rpartition("/")
@@ -155,9 +155,9 @@ def overwritten_data_findings(facts: Cluster, node: ClusterNode) -> Iterator[Fin
                 )
 
 
-def _join_options(facts: Cluster, node: str, reason: str) -> tuple[str, ...]:
+def _join_options(cluster: Cluster, node: str, reason: str) -> tuple[str, ...]:
     """Return the options without which the join of *node* is refused."""
-    record = cluster_conf(facts)
+    record = cluster_conf(cluster)
     qdevice = ("--redo-qdevice",) if record and record.conf.qdevice else ()
     return *qdevice, "--accept", f"{GUESTS_UNDER_SAME_NODE_NAME}:{node}={reason}"
 
@@ -166,13 +166,13 @@ def _vmids(guests: Sequence[FormerGuest]) -> str:
     return f"{'guests' if len(guests) > 1 else 'guest'} {listed([guest.vmid for guest in guests])}"
 
 
-def inherited_guests(facts: Cluster, node: ClusterNode, members: Sequence[ClusterNode]) -> InheritedGuests:
+def inherited_guests(cluster: Cluster, node: ClusterNode, members: Sequence[ClusterNode]) -> InheritedGuests:
     """Sort the guests that *node* inherits by what they need after the join. Templates never run and are omitted."""
-    view = facts.replication
-    resources = facts.ha.resources.or_else({}).values()
+    view = cluster.replication
+    resources = cluster.ha.resources.or_else({}).values()
     managed = {resource.vmid for resource in resources if resource.state != "ignored"}
     onboot, others, unverified = list[int](), list[int](), list[int]()
-    for guest in former_guests(facts, node, members):
+    for guest in former_guests(cluster, node, members):
         conf, kind = view.configs.get(guest.vmid), view.guests.value.get(guest.vmid, ("", "qemu"))[1]
         needs = (
             needs_from_config(guest.vmid, kind, conf, view.storages.value) if conf and view.storages.or_none else None

@@ -113,22 +113,24 @@ class JoinCluster(Procedure[JoinPremise]):
         """A node that died during its join cannot harm the other nodes."""
         return SpecialHosts(optional_for_undo=tuple(joiner.name for joiner in self.joiners))
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the findings of the complete preflight, except for those that the join resolves itself."""
         resolved = (SSH_KEYS_NOT_EXCHANGED, *((CLUSTER_HAS_QDEVICE,) if self.redo_qdevice else ()))
-        for finding in joining.join_findings(facts, self.joiners, self.pairs, login=self.login):
+        for finding in joining.join_findings(cluster, self.joiners, self.pairs, login=self.login):
             if finding.code not in resolved:
                 yield finding
 
-    def premise(self, facts: Cluster) -> JoinPremise:
+    def premise(self, cluster: Cluster) -> JoinPremise:
         """Return the nodes to join and the member to contact. Refuse if a fact that the commands need is unknown."""
-        record, current_timers = cluster_conf(facts), cluster_timers(facts)
-        pending = joining.pending_joiners(facts, self.joiners)
+        record, current_timers = cluster_conf(cluster), cluster_timers(cluster)
+        pending = joining.pending_joiners(cluster, self.joiners)
         names = {joiner.name for joiner in pending}
-        existing = tuple(node for node in restrict_to_nodelist(facts).nodes if node.name not in names)
+        existing = tuple(node for node in restrict_to_nodelist(cluster).nodes if node.name not in names)
         if record is None or current_timers is None or not existing:
-            raise Refused(f"no member of cluster {facts.cluster} could be read")
-        unreached = joining.unreachable_apis(facts, self.joiners, self.pairs) if self.transport is Transport.API else {}
+            raise Refused(f"no member of cluster {cluster.name} could be read")
+        unreached = (
+            joining.unreachable_apis(cluster, self.joiners, self.pairs) if self.transport is Transport.API else {}
+        )
         seed = self._choose_contact(existing, unreached)
         if seed.name in unreached:
             sources = ", ".join(unreached[seed.name])
@@ -142,9 +144,9 @@ class JoinCluster(Procedure[JoinPremise]):
             raise Refused(
                 f"--fingerprint does not match the certificate of {seed.name}: {seed_facts.fingerprint.value}"
             )
-        by_name = {node.name: node for node in facts.nodes}
+        by_name = {node.name: node for node in cluster.nodes}
         member_names = {node.pve_name for node in existing}
-        unsorted = (_newcomer(facts, joiner, by_name[joiner.name], existing) for joiner in pending)
+        unsorted = (_newcomer(cluster, joiner, by_name[joiner.name], existing) for joiner in pending)
         newcomers = tuple(sorted(unsorted, key=lambda newcomer: not newcomer.has_cluster_conf))
         return JoinPremise(
             through=seed.name,
@@ -161,7 +163,7 @@ class JoinCluster(Procedure[JoinPremise]):
             quorate=bool(seed.quorum.or_none and seed.quorum.value.quorate),
         )
 
-    def impact(self, premise: JoinPremise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: JoinPremise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         """Return the nodes whose /etc/pve is replaced."""
         names = [newcomer.candidate.name for newcomer in premise.newcomers if not newcomer.has_cluster_conf]
         return (f"/etc/pve on {listed(names)} is replaced with the cluster's configuration",) if names else ()
@@ -379,16 +381,16 @@ class JoinCluster(Procedure[JoinPremise]):
         )
 
 
-def _newcomer(facts: Cluster, candidate: Candidate, node: ClusterNode, members: Sequence[ClusterNode]) -> Newcomer:
+def _newcomer(cluster: Cluster, candidate: Candidate, node: ClusterNode, members: Sequence[ClusterNode]) -> Newcomer:
     keys = node[PREFLIGHT].keys.or_none
     if keys is None or not keys.user:
         raise Refused(
             f"root on {node.name} has no SSH key",
             hint=suggest(TaskCall("-H", node.name, "cluster.exec", "--", "pvecm", "updatecerts")),
         )
-    state = facts.standing_of(node.name)
+    state = cluster.standing_of(node.name)
     inside = state in (Standing.MEMBER, Standing.AWAY)
-    guests = InheritedGuests() if inside else inherited_guests(facts, node, members)
+    guests = InheritedGuests() if inside else inherited_guests(cluster, node, members)
     return Newcomer(candidate, node.pve_name, keys.user, inside or state is Standing.HALF_JOINED, inside, guests)
 
 

@@ -18,14 +18,14 @@ from pvefleet.model.guests.ownership import guest_list_of, guests_on
 READS: Reads = INSTANCE_READS | standby.READS
 
 
-def other_instances(facts: Cluster, name: str) -> Mapping[int, str]:
+def other_instances(cluster: Cluster, name: str) -> Mapping[int, str]:
     """Return a clause for each guest of the node *name* that also exists on another node or on a standby."""
-    comparison = compare_with_config(facts)
-    others = [guest for guest in facts.guests if guest.node != name]
+    comparison = compare_with_config(cluster)
+    others = [guest for guest in cluster.guests if guest.node != name]
     by_key = {key: guest for guest in others for key in (guest.vmid, *guest_identifiers(guest.conf))}
-    on_standbys = {pair.original.vmid: pair.description for pair in standby.second_instances(facts)}
+    on_standbys = {pair.original.vmid: pair.description for pair in standby.second_instances(cluster)}
     found = {}
-    for vmid, conf in facts.node(name).own_configs.or_else({}).items():
+    for vmid, conf in cluster.node(name).own_configs.or_else({}).items():
         keys = (*sorted(guest_identifiers(conf)), vmid)
         if guest := next((by_key[key] for key in keys if key in by_key), None):
             is_running = any(instance.node == guest.node for instance in comparison.instances.get(guest.vmid, ()))
@@ -38,28 +38,28 @@ def other_instances(facts: Cluster, name: str) -> Mapping[int, str]:
     return found
 
 
-def unsafe_onboot_guests(facts: Cluster, name: str) -> tuple[int, ...]:
+def unsafe_onboot_guests(cluster: Cluster, name: str) -> tuple[int, ...]:
     """Return the node's guests that must lose ``onboot`` before it has quorum on its own.
 
     A guest keeps the setting only if the cluster still assigns the guest to the node, and has no other instance. A
     guest that the cluster has deleted may have been restored under another VMID and with other MAC addresses.
     """
-    configs = facts.node(name).own_configs.or_else({})
+    configs = cluster.node(name).own_configs.or_else({})
     without_onboot = {vmid for vmid, conf in configs.items() if conf and not is_onboot(dict(conf.options))}
-    vmids = guests_on(guest_list_of(facts, name).or_else({}), name).keys() - without_onboot
-    return tuple(sorted(vmids - _exclusive_guests(facts, name)))
+    vmids = guests_on(guest_list_of(cluster, name).or_else({}), name).keys() - without_onboot
+    return tuple(sorted(vmids - _exclusive_guests(cluster, name)))
 
 
-def _exclusive_guests(facts: Cluster, name: str) -> set[int]:
+def _exclusive_guests(cluster: Cluster, name: str) -> set[int]:
     """Return the guests that are known to exist only on the node *name*."""
-    outside = facts.outside_hosts
-    members = (member for member in facts.quorate_nodes if member.name != name and member.name not in outside)
+    outside = cluster.outside_hosts
+    members = (member for member in cluster.quorate_nodes if member.name != name and member.name not in outside)
     owned = next((member.known_guests.value for member in members if member.known_guests.is_read), None)
-    if owned is None or compare_with_config(facts).doubts or standby.unread_standbys(facts):
+    if owned is None or compare_with_config(cluster).doubts or standby.unread_standbys(cluster):
         return set()
-    assigned = {guest.vmid for guest in owned if guest.node == facts.node(name).pve_name}
-    readable = {vmid for vmid, conf in facts.node(name).own_configs.or_else({}).items() if conf}
-    return (assigned & readable) - other_instances(facts, name).keys()
+    assigned = {guest.vmid for guest in owned if guest.node == cluster.node(name).pve_name}
+    readable = {vmid for vmid, conf in cluster.node(name).own_configs.or_else({}).items() if conf}
+    return (assigned & readable) - other_instances(cluster, name).keys()
 
 
 def onboot_advice(node: str, vmids: Sequence[int]) -> Iterator[NextStep]:

@@ -62,8 +62,10 @@ def join(
     if cluster_conf(polled.facts) is None:
         raise _no_cluster_error(fleet, polled.facts)
     # Ignore nodes in hosts.toml that have not joined yet and are not targets of this run.
-    facts = without_unjoined_nodes(polled.facts, keep=[entry.name for entry in fleet.targets])
-    chosen = with_default_link(facts, select_candidates(fleet.targets, addresses, votes=_parse_votes(votes, minimum=0)))
+    cluster = without_unjoined_nodes(polled.facts, keep=[entry.name for entry in fleet.targets])
+    chosen = with_default_link(
+        cluster, select_candidates(fleet.targets, addresses, votes=_parse_votes(votes, minimum=0))
+    )
     procedure = JoinCluster(
         chosen,
         through="" if to == fleet.cluster else to,
@@ -71,23 +73,23 @@ def join(
         fingerprint=fingerprint,
         login=_login_key_on_node(fleet.targets[0])
         if fleet.origin_node
-        else _login_key_on_workstation(fleet.targets[0], facts),
+        else _login_key_on_workstation(fleet.targets[0], cluster),
         redo_qdevice=redo_qdevice,
-        pairs=run_connectivity_test(fleet, facts, chosen),
+        pairs=run_connectivity_test(fleet, cluster, chosen),
     )
-    return ProcedureWithFacts(procedure, replace(polled, facts=facts))
+    return ProcedureWithFacts(procedure, replace(polled, facts=cluster))
 
 
-def _no_cluster_error(fleet: Fleet, facts: Cluster) -> Refused:
+def _no_cluster_error(fleet: Fleet, cluster: Cluster) -> Refused:
     """Return the error for when no member was found. The cluster is known not to exist only if all nodes responded."""
-    unread = ", ".join(nodes_of_unknown_standing(facts))
+    unread = ", ".join(nodes_of_unknown_standing(cluster))
     if unread:
         return Refused(
             f"no member of cluster {fleet.cluster} was found, and {unread} could not be read; no changes were made",
             hint=pvefleet_step("check why", TaskCall("cluster.nodes")),
         )
     others = [entry for entry in fleet.entries if entry not in fleet.targets]
-    founder = founder_first(facts, [*others, *fleet.targets])[0].name
+    founder = founder_first(cluster, [*others, *fleet.targets])[0].name
     return Refused(
         f"cluster {fleet.cluster} does not exist yet; no changes were made",
         hint=pvefleet_step("create the cluster on one node", TaskCall("-H", founder, "cluster.create", fleet.cluster)),
@@ -108,7 +110,7 @@ def _login_key_on_node(entry: NodeEntry) -> str:
         return ""
 
 
-def _login_key_on_workstation(entry: NodeEntry, facts: Cluster) -> str:
+def _login_key_on_workstation(entry: NodeEntry, cluster: Cluster) -> str:
     """Return the public key that pvefleet logs in with from a workstation; empty if it cannot be determined."""
     from pvefleet.transport.ssh.identity import agent_keys, public_key_of
     from pvefleet.transport.ssh.user_keys import offered_public_keys
@@ -119,7 +121,7 @@ def _login_key_on_workstation(entry: NodeEntry, facts: Cluster) -> str:
     node_keys = next(
         (
             node[PREFLIGHT].keys.or_none
-            for node in facts.responding_nodes
+            for node in cluster.responding_nodes
             if node.name == entry.name and node.has(PREFLIGHT)
         ),
         None,
@@ -180,9 +182,9 @@ def _require_known_targets(fleet: Fleet) -> None:
     unlisted = [entry.name for entry in fleet.targets if not entry.endpoint.host]
     if not unlisted:
         return
-    facts = fleet.facts()
-    members = {peer.name for peer in facts.membership.peers}
-    listings = [node.folders.value for node in facts.responding_nodes if node.folders and node.folders.or_none]
+    cluster = fleet.facts()
+    members = {peer.name for peer in cluster.membership.peers}
+    listings = [node.folders.value for node in cluster.responding_nodes if node.folders and node.folders.or_none]
     directories = {name for listing in listings for name in listing}
     for name in unlisted:
         if name in members:

@@ -52,7 +52,7 @@ from pvefleet.model.quorum.qdevice import configured_qdevice_votes
 
 
 def preflight_findings(
-    facts: Cluster,
+    cluster: Cluster,
     *,
     joiners: Sequence[Candidate],
     pairs: Pairs | None = None,
@@ -63,59 +63,59 @@ def preflight_findings(
     A node that belongs to another cluster is reported by :mod:`.model.nodes.identity`, which every plan includes.
 
     Args:
-        facts: all of that cluster's nodes in hosts.toml, with PREFLIGHT.
+        cluster: all of that cluster's nodes in hosts.toml, with PREFLIGHT.
         joiners: the nodes to join, in order. Nodes that already belong to the cluster get no further checks.
         pairs: the connectivity test results. None if the test was not run; connectivity is then not checked.
         returning: nodes that return to the cluster before the joiners. The caller checks them.
     """
-    record = cluster_conf(facts)
+    record = cluster_conf(cluster)
     if record is None:
-        message = f"cluster {facts.cluster} was not found on any node that could be read"
-        first = next((node.name for node in facts.nodes if node.name not in {joiner.name for joiner in joiners}), "")
-        yield NO_SUCH_CLUSTER.finding(facts.cluster, message, node=first or joiners[0].name)
+        message = f"cluster {cluster.name} was not found on any node that could be read"
+        first = next((node.name for node in cluster.nodes if node.name not in {joiner.name for joiner in joiners}), "")
+        yield NO_SUCH_CLUSTER.finding(cluster.name, message, node=first or joiners[0].name)
         return
     pending = []
     for joiner in joiners:
-        state = facts.standing_of(joiner.name)
+        state = cluster.standing_of(joiner.name)
         if state is Standing.MEMBER:
-            yield ALREADY_A_MEMBER.finding(joiner.name, f"{joiner.name} is already a member of cluster {facts.cluster}")
+            yield ALREADY_A_MEMBER.finding(joiner.name, f"{joiner.name} is already a member of cluster {cluster.name}")
         elif state is Standing.AWAY:
             yield IN_CLUSTER_BUT_OFFLINE.finding(
-                joiner.name, f"{joiner.name} already belongs to cluster {facts.cluster}, but is offline in corosync"
+                joiner.name, f"{joiner.name} already belongs to cluster {cluster.name}, but is offline in corosync"
             )
         else:
             pending.append(joiner)
     if not pending:
         return
     # The join first removes stale nodelist entries, so check everything else against the resulting nodelist.
-    listed = [joiner.name for joiner in pending if facts.standing_of(joiner.name) is Standing.HALF_JOINED]
-    yield from (_stale_entry_finding(facts, name) for name in listed)
-    facts = without_nodelist_entries(facts, listed)
-    record = cluster_conf(facts) or record
-    cluster_facts = restrict_to_nodelist(facts)
+    listed = [joiner.name for joiner in pending if cluster.standing_of(joiner.name) is Standing.HALF_JOINED]
+    yield from (_stale_entry_finding(cluster, name) for name in listed)
+    cluster = without_nodelist_entries(cluster, listed)
+    record = cluster_conf(cluster) or record
+    cluster_facts = restrict_to_nodelist(cluster)
     yield from _cluster_findings(cluster_facts, record.conf, pending, returning)
     links = {link: dict(link_addresses(record.conf, link)) for link in link_numbers(record.conf)}
-    yield from _joiner_findings(facts, pending, cluster_facts.responding_nodes, links)
+    yield from _joiner_findings(cluster, pending, cluster_facts.responding_nodes, links)
     for member in cluster_facts.responding_nodes[:1]:
         for joiner in pending:
-            yield from transfer_network_findings(facts, member.name, joiner.name)
+            yield from transfer_network_findings(cluster, member.name, joiner.name)
     if pairs is not None:
-        yield from preflight_network.network_findings(facts, pairs, [joiner.name for joiner in pending])
+        yield from preflight_network.network_findings(cluster, pairs, [joiner.name for joiner in pending])
 
 
-def _stale_entry_finding(facts: Cluster, name: str) -> Finding:
+def _stale_entry_finding(cluster: Cluster, name: str) -> Finding:
     """Return the finding for a node that is in the nodelist but has no cluster configuration."""
-    is_separated = name in separated_nodes(facts)
-    if not is_separated and name not in reinstalled_nodes(facts):
-        message = f"{name} is in the nodelist of cluster {facts.cluster}, but has not completed its join"
+    is_separated = name in separated_nodes(cluster)
+    if not is_separated and name not in reinstalled_nodes(cluster):
+        message = f"{name} is in the nodelist of cluster {cluster.name}, but has not completed its join"
         return JOIN_INCOMPLETE.finding(name, message)
     cause = "separated" if is_separated else "reinstalled"
-    message = f"{name} was {cause}: it is in the nodelist of cluster {facts.cluster}, but must join again"
+    message = f"{name} was {cause}: it is in the nodelist of cluster {cluster.name}, but must join again"
     # A plain join is refused until the finding about the node's guests is accepted, so both give the same advice.
-    node = facts.node(name)
-    guests = next(former_guest_findings(facts, node, restrict_to_nodelist(facts).responding_nodes), None)
+    node = cluster.node(name)
+    guests = next(former_guest_findings(cluster, node, restrict_to_nodelist(cluster).responding_nodes), None)
     if is_separated:
-        guests = next(preflight_node.own_guest_findings(facts, node), guests)
+        guests = next(preflight_node.own_guest_findings(cluster, node), guests)
     finding = JOIN_INCOMPLETE.finding(name, message)
     return finding.with_advice(guests.advice) if guests else finding
 
@@ -197,7 +197,7 @@ def _authkey_findings(cluster_facts: Cluster) -> Iterator[Finding]:
 
 
 def _joiner_findings(
-    facts: Cluster,
+    cluster: Cluster,
     joiners: Sequence[Candidate],
     member_facts: Sequence[ClusterNode],
     links: dict[int, dict[str, str]],
@@ -205,52 +205,52 @@ def _joiner_findings(
     """Yield the findings for each of *joiners*, treating the joiners before it as members."""
     cluster_nodes = list(member_facts)
     for joiner in joiners:
-        yield from preflight_node.candidate_findings(facts, joiner)
-        yield from preflight_node.compatibility_findings(facts, joiner, cluster_nodes, links)
-        cluster_nodes += [node for node in facts.responding_nodes if node.name == joiner.name]
+        yield from preflight_node.candidate_findings(cluster, joiner)
+        yield from preflight_node.compatibility_findings(cluster, joiner, cluster_nodes, links)
+        cluster_nodes += [node for node in cluster.responding_nodes if node.name == joiner.name]
         for link, address in joiner.links:
             if link in links:
                 links[link][joiner.name] = address
 
 
-def create_findings(facts: Cluster, *, founder: Candidate, joiners: Sequence[Candidate] = ()) -> Iterator[Finding]:
+def create_findings(cluster: Cluster, *, founder: Candidate, joiners: Sequence[Candidate] = ()) -> Iterator[Finding]:
     """Yield the findings for creating a cluster on *founder*. The node may have guests, because it keeps them.
 
     *joiners* are the nodes that will join afterwards. They are checked separately.
     """
-    if cluster_conf(facts) is not None:
-        member_names = ", ".join(node.name for node in restrict_to_nodelist(facts).nodes)
-        message = f"a cluster named {facts.cluster} already exists"
-        yield CLUSTER_NAME_TAKEN.finding(facts.cluster, message, [f"members: {member_names}"], node=founder.name)
+    if cluster_conf(cluster) is not None:
+        member_names = ", ".join(node.name for node in restrict_to_nodelist(cluster).nodes)
+        message = f"a cluster named {cluster.name} already exists"
+        yield CLUSTER_NAME_TAKEN.finding(cluster.name, message, [f"members: {member_names}"], node=founder.name)
     else:
         checked = {founder.name, *(joiner.name for joiner in joiners)}
-        for name in nodes_of_unknown_standing(facts):
+        for name in nodes_of_unknown_standing(cluster):
             if name not in checked:
-                message = f"could not determine whether {name} is already in a cluster named {facts.cluster}"
+                message = f"could not determine whether {name} is already in a cluster named {cluster.name}"
                 yield CLUSTER_MAY_EXIST.finding(name, message)
-    yield from preflight_node.candidate_findings(facts, founder, may_have_guests=True)
+    yield from preflight_node.candidate_findings(cluster, founder, may_have_guests=True)
 
 
-def new_cluster_findings(facts: Cluster, *, candidates: Sequence[Candidate], pairs: Pairs) -> Iterator[Finding]:
+def new_cluster_findings(cluster: Cluster, *, candidates: Sequence[Candidate], pairs: Pairs) -> Iterator[Finding]:
     """Yield the findings for forming a cluster from standalone *candidates*. The first of them is the founder."""
     founder, *joiners = candidates
-    if not nodes_of_unknown_standing(facts):
-        message = f"cluster {facts.cluster} does not exist yet"
-        yield NO_CLUSTER_YET.finding(founder.name, message, cluster=facts.cluster)
-    yield from create_findings(facts, founder=founder, joiners=joiners)
-    first = [node for node in facts.responding_nodes if node.name == founder.name]
+    if not nodes_of_unknown_standing(cluster):
+        message = f"cluster {cluster.name} does not exist yet"
+        yield NO_CLUSTER_YET.finding(founder.name, message, cluster=cluster.name)
+    yield from create_findings(cluster, founder=founder, joiners=joiners)
+    first = [node for node in cluster.responding_nodes if node.name == founder.name]
     links = {link: {founder.name: address} for link, address in founder.links}
-    yield from _joiner_findings(facts, joiners, first, links)
+    yield from _joiner_findings(cluster, joiners, first, links)
     # Use the same subjects as the later joins, so that a risk accepted now has the same identifier then.
-    yield from preflight_network.network_findings(facts, pairs, [joiner.name for joiner in joiners])
+    yield from preflight_network.network_findings(cluster, pairs, [joiner.name for joiner in joiners])
 
 
-def without_nodelist_entries(facts: Cluster, names: Collection[str]) -> Cluster:
-    """Return *facts* as they will be once the nodes *names* are removed from the nodelist, with quorum recalculated."""
-    record = cluster_conf(facts)
+def without_nodelist_entries(cluster: Cluster, names: Collection[str]) -> Cluster:
+    """Return *cluster* as it will be once the nodes *names* have left the nodelist, with quorum recalculated."""
+    record = cluster_conf(cluster)
     if record is None or not names:
-        return facts
-    removed = {node.pve_name for node in facts.nodes if node.name in names}
+        return cluster
+    removed = {node.pve_name for node in cluster.nodes if node.name in names}
     votes = sum(node.votes for node in record.conf.nodes if node.name in removed)
 
     def conf(seen: Seen[ConfFile]) -> Seen[ConfFile]:
@@ -281,6 +281,6 @@ def without_nodelist_entries(facts: Cluster, names: Collection[str]) -> Cluster:
             conf_running_file=conf(node.conf_running_file),
             quorum=quorum(node.quorum),
         )
-        for node in facts.nodes
+        for node in cluster.nodes
     )
-    return replace(facts, nodes=tuple(nodes))
+    return replace(cluster, nodes=tuple(nodes))

@@ -25,23 +25,25 @@ from pvefleet.model.nodes.standing import Standing, cluster_conf, restrict_to_no
 def preflight(fleet: Fleet, *, to: str, addresses: Sequence[str], suite: bool) -> PreflightReport:
     """Return the pre-check report for joining the targets to their cluster; without ``-H``, for all non-members."""
     require_cluster(fleet, to)
-    facts = fleet.facts(PREFLIGHT, HA, TRANSFER_NETWORKS, *DISK_SECTIONS)
-    selected = [entry for entry in fleet.targets if fleet.named or facts.standing_of(entry.name) is not Standing.MEMBER]
-    if not fleet.named and cluster_conf(facts) is None:
-        selected = founder_first(facts, selected)
-    chosen = with_default_link(facts, select_candidates(selected, addresses))
-    pairs_found = run_connectivity_test(fleet, facts, chosen)
+    cluster = fleet.facts(PREFLIGHT, HA, TRANSFER_NETWORKS, *DISK_SECTIONS)
+    selected = [
+        entry for entry in fleet.targets if fleet.named or cluster.standing_of(entry.name) is not Standing.MEMBER
+    ]
+    if not fleet.named and cluster_conf(cluster) is None:
+        selected = founder_first(cluster, selected)
+    chosen = with_default_link(cluster, select_candidates(selected, addresses))
+    pairs_found = run_connectivity_test(fleet, cluster, chosen)
     tests: tuple[SuiteTest, ...] = ()
     if suite:
         from pvefleet.features.status.acceptance_command import run_suite
 
         # Keep the order in which the nodes were given: if the cluster does not exist yet, the first is the founder.
         test_nodes = dict.fromkeys(
-            (*(candidate.name for candidate in chosen), *(node.name for node in restrict_to_nodelist(facts).nodes))
+            (*(candidate.name for candidate in chosen), *(node.name for node in restrict_to_nodelist(cluster).nodes))
         )
-        responding = {node.name for node in facts.responding_nodes}
+        responding = {node.name for node in cluster.responding_nodes}
         tests = run_suite([name for name in test_nodes if name in responding])
-    return preflight_report(facts, chosen, pairs_found, tests)
+    return preflight_report(cluster, chosen, pairs_found, tests)
 
 
 def require_cluster(fleet: Fleet, to: str) -> None:
@@ -55,9 +57,9 @@ def require_cluster(fleet: Fleet, to: str) -> None:
     )
 
 
-def run_connectivity_test(fleet: Fleet, facts: Cluster, chosen: Sequence[Candidate]) -> Pairs:
-    """Run the connectivity test between the members and *chosen*. *facts* must include PREFLIGHT."""
-    test_nodes = select_participants(facts, chosen)
+def run_connectivity_test(fleet: Fleet, cluster: Cluster, chosen: Sequence[Candidate]) -> Pairs:
+    """Run the connectivity test between the members and *chosen*. The facts must include PREFLIGHT."""
+    test_nodes = select_participants(cluster, chosen)
     if len(test_nodes) < 2:
         return Pairs(())
     connections = {node.name: node for node in fleet.nodes}
@@ -69,4 +71,4 @@ def run_connectivity_test(fleet: Fleet, facts: Cluster, chosen: Sequence[Candida
     found = connectivity.probe_all_pairs(
         test_nodes, on_all, nonce=fleet.environment.nonce(), clock=fleet.environment.clock
     )
-    return supplement_from_facts(facts, found)
+    return supplement_from_facts(cluster, found)

@@ -73,7 +73,7 @@ def group_faults(
         yield NetworkFault("-".join(route), f"from {route[0]} to {route[1]}", (route,))
 
 
-def network_findings(facts: Cluster, pairs: Pairs, joiners: Sequence[str]) -> Iterator[Finding]:
+def network_findings(cluster: Cluster, pairs: Pairs, joiners: Sequence[str]) -> Iterator[Finding]:
     """Yield the connectivity problems between the joining nodes, *joiners*, and all other nodes.
 
     Results between existing members are used only to locate a fault.
@@ -83,23 +83,23 @@ def network_findings(facts: Cluster, pairs: Pairs, joiners: Sequence[str]) -> It
         yield CONNECTIVITY_TEST_NOT_RUN.finding(
             name, f"the connectivity test could not run on {name}", [reason], nodes=nodes
         )
-    names = (*joiners, *(node.name for node in facts.nodes if node.name not in joiners))
+    names = (*joiners, *(node.name for node in cluster.nodes if node.name not in joiners))
     silent = frozenset(name for name, _ in pairs.silent)
-    yield from _port_findings(SSH_PORT_CLOSED, 22, facts, [(pair, pair.ssh) for pair in pairs.all], joiners)
-    yield from _port_findings(API_PORT_CLOSED, 8006, facts, [(pair, pair.api) for pair in pairs.all], joiners)
+    yield from _port_findings(SSH_PORT_CLOSED, 22, cluster, [(pair, pair.ssh) for pair in pairs.all], joiners)
+    yield from _port_findings(API_PORT_CLOSED, 8006, cluster, [(pair, pair.api) for pair in pairs.all], joiners)
     for link in sorted({path.link for pair in pairs.all for path in pair.paths}):
         ends = {(pair.source, pair.target): path for pair in pairs.all for path in pair.paths if path.link == link}
         yield from _link_findings(link, ends, names, joiners, silent)
-    yield from _hostname_findings(facts, pairs, joiners)
+    yield from _hostname_findings(cluster, pairs, joiners)
     untrusted = {name for pair in pairs.all if pair.trusted is False for name in (pair.source, pair.target)}
     if untrusted & set(joiners):
         evidence = [", ".join(name for name in joiners if name in untrusted)]
         message = "the nodes have not exchanged SSH keys yet"
-        yield SSH_KEYS_NOT_EXCHANGED.finding(facts.cluster, message, evidence, nodes=nodes)
+        yield SSH_KEYS_NOT_EXCHANGED.finding(cluster.name, message, evidence, nodes=nodes)
 
 
 def _port_findings(
-    kind: Kind, port: int, facts: Cluster, results: Sequence[tuple[Pair, bool | None]], joiners: Collection[str]
+    kind: Kind, port: int, cluster: Cluster, results: Sequence[tuple[Pair, bool | None]], joiners: Collection[str]
 ) -> Iterator[Finding]:
     """Yield a finding for each node that refuses connections on *port*, or a single finding if all nodes do."""
     tried: dict[str, list[str]] = defaultdict(list)
@@ -110,7 +110,7 @@ def _port_findings(
         if is_open is False:
             refused[pair.target].append(pair.source)
     if len(tried) > 1 and refused == tried:
-        yield kind.finding(facts.cluster, f"no node accepts connections on TCP port {port}", nodes=",".join(tried))
+        yield kind.finding(cluster.name, f"no node accepts connections on TCP port {port}", nodes=",".join(tried))
         return
     for name, sources in refused.items():
         if name in joiners or set(sources) & set(joiners):
@@ -188,10 +188,10 @@ def _link_findings(
     )
 
 
-def _hostname_findings(facts: Cluster, pairs: Pairs, joiners: Collection[str]) -> Iterator[Finding]:
+def _hostname_findings(cluster: Cluster, pairs: Pairs, joiners: Collection[str]) -> Iterator[Finding]:
     """Yield a finding for each hostname that does not resolve to one of its node's own addresses on all nodes."""
     wrong: dict[str, list[str]] = defaultdict(list)
-    nodes = {node.name: node for node in facts.responding_nodes if node[PREFLIGHT].interfaces.or_none}
+    nodes = {node.name: node for node in cluster.responding_nodes if node[PREFLIGHT].interfaces.or_none}
     node_addresses = {
         name: {entry.address for interface in node[PREFLIGHT].interfaces.value for entry in interface.addresses}
         for name, node in nodes.items()

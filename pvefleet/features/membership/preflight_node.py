@@ -48,12 +48,12 @@ MIN_FREE_BYTES = 256 * 2**20
 """Required free disk space. The pmxcfs database can reach 128 MiB, and a join keeps a backup of the old one."""
 
 
-def candidate_findings(facts: Cluster, candidate: Candidate, *, may_have_guests: bool = False) -> Iterator[Finding]:
+def candidate_findings(cluster: Cluster, candidate: Candidate, *, may_have_guests: bool = False) -> Iterator[Finding]:
     """Yield the findings for *candidate* that do not depend on the cluster that it joins.
 
     Set *may_have_guests* for a founder or a returning member, both of which keep their guests.
     """
-    node = facts.node(candidate.name)
+    node = cluster.node(candidate.name)
     if node.error is not None or not node.has(PREFLIGHT):
         yield NODE_FACTS_UNREAD.finding(
             node.name, f"{node.name} could not be read", [node.error.message] if node.error else []
@@ -67,9 +67,9 @@ def candidate_findings(facts: Cluster, candidate: Candidate, *, may_have_guests:
     if unread:
         message = f"some information that the pre-checks need could not be read from {node.name}"
         yield NODE_FACTS_UNREAD.finding(node.name, message, unread)
-    yield from _leftover_findings(facts, node, node[PREFLIGHT])
+    yield from _leftover_findings(cluster, node, node[PREFLIGHT])
     if not may_have_guests:
-        yield from own_guest_findings(facts, node)
+        yield from own_guest_findings(cluster, node)
     yield from _hostname_findings(node, node[PREFLIGHT])
     yield from _address_findings(candidate, node, node[PREFLIGHT])
     if node[PREFLIGHT].synchronised.or_none is False:
@@ -86,19 +86,19 @@ def candidate_findings(facts: Cluster, candidate: Candidate, *, may_have_guests:
 
 
 def compatibility_findings(
-    facts: Cluster, joiner: Candidate, members: Sequence[ClusterNode], links: Links
+    cluster: Cluster, joiner: Candidate, members: Sequence[ClusterNode], links: Links
 ) -> Iterator[Finding]:
     """Compare *joiner* with *members*: yield link problems, differences, and settings that it would lose."""
-    node = facts.node(joiner.name)
+    node = cluster.node(joiner.name)
     yield from _link_findings(node, joiner, links)
-    yield from former_guest_findings(facts, node, members)
-    yield from overwritten_data_findings(facts, node)
+    yield from former_guest_findings(cluster, node, members)
+    yield from overwritten_data_findings(cluster, node)
     readable_members = [member for member in members if member.has(PREFLIGHT)]
     if not node.has(PREFLIGHT) or not readable_members:
         return
     yield from _pve_version_findings(node, readable_members)
     yield from _corosync_version_findings(node, node[PREFLIGHT], readable_members)
-    yield from _clock_findings(facts, node, readable_members)
+    yield from _clock_findings(cluster, node, readable_members)
     yield from _replaced_config_findings(node, node[PREFLIGHT], readable_members)
     yield from _storage_findings(node, node[PREFLIGHT], readable_members)
     yield from _bridge_findings(node, node[PREFLIGHT], readable_members)
@@ -111,11 +111,11 @@ def _required_facts(node: ClusterNode, preflight: PreflightFacts) -> tuple[Seen[
     return (*basics, preflight.names, preflight.interfaces, preflight.files, preflight.keys, preflight.storages, *keys)
 
 
-def _leftover_findings(facts: Cluster, node: ClusterNode, preflight: PreflightFacts) -> Iterator[Finding]:
-    state = facts.standing_of(node.name)
+def _leftover_findings(cluster: Cluster, node: ClusterNode, preflight: PreflightFacts) -> Iterator[Finding]:
+    state = cluster.standing_of(node.name)
     leftovers = []
     if state is Standing.REMOVED:
-        leftovers.append(f"corosync.conf of cluster {facts.cluster}, whose nodelist does not include {node.name}")
+        leftovers.append(f"corosync.conf of cluster {cluster.name}, whose nodelist does not include {node.name}")
     if state in (Standing.ALONE, Standing.HALF_JOINED, Standing.REMOVED):
         leftovers += ["/etc/corosync/authkey"] if preflight.authkey.or_none else []
         leftovers += ["corosync is running"] if node.quorum.or_none else []
@@ -123,15 +123,15 @@ def _leftover_findings(facts: Cluster, node: ClusterNode, preflight: PreflightFa
         yield CLUSTER_LEFTOVERS.finding(node.name, f"{node.name} has leftover cluster configuration", leftovers)
 
 
-def own_guest_findings(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
+def own_guest_findings(cluster: Cluster, node: ClusterNode) -> Iterator[Finding]:
     """Yield a finding if the joining *node* has guest configurations, including copies from a former cluster."""
     guests = node.known_guests.or_else(())
     if guests:
         evidence = [f"{guest.vmid} ({guest.type}), /etc/pve/nodes/{guest.node}" for guest in guests]
         message = f"{node.name} has {count(len(guests), 'guest configuration')}, which a join would delete"
-        has_copies = has_kept_cluster_files(facts, node) or any(guest.node != node.pve_name for guest in guests)
-        fix = tuple(rejoin_steps(facts, node)) if has_copies and in_no_cluster(node) else ()
-        if facts.standing_of(node.name) is Standing.REMOVED:
+        has_copies = has_kept_cluster_files(cluster, node) or any(guest.node != node.pve_name for guest in guests)
+        fix = tuple(rejoin_steps(cluster, node)) if has_copies and in_no_cluster(node) else ()
+        if cluster.standing_of(node.name) is Standing.REMOVED:
             fix = (DO_NOT_DESTROY, *CLUSTER_LEFTOVERS.fix)
         yield JOINING_NODE_HAS_GUESTS.finding(node.name, message, evidence, fix=fix)
 
@@ -212,7 +212,7 @@ def _corosync_version_findings(
         yield COROSYNC_VERSION_MISMATCH.finding(node.name, message, evidence, node=older)
 
 
-def _clock_findings(facts: Cluster, node: ClusterNode, members: Sequence[ClusterNode]) -> Iterator[Finding]:
+def _clock_findings(cluster: Cluster, node: ClusterNode, members: Sequence[ClusterNode]) -> Iterator[Finding]:
     """Yield a finding if clocks differ. Each offset was measured in its own round trip, so the uncertainties add up."""
     own_clock = node.machine.or_none
     offsets = [
@@ -223,7 +223,7 @@ def _clock_findings(facts: Cluster, node: ClusterNode, members: Sequence[Cluster
         and abs(own_clock.clock_offset - member_clock.clock_offset)
         - own_clock.clock_uncertainty
         - member_clock.clock_uncertainty
-        > facts.clock_limit
+        > cluster.clock_limit
     ]
     if offsets:
         yield CLOCKS_DIFFER.finding(node.name, f"the clock of {node.name} differs from the cluster members", offsets)

@@ -21,33 +21,33 @@ from pvefleet.model.nodes.standing import Standing, cluster_conf, restrict_to_no
 
 
 def preflight_report(
-    facts: Cluster, candidates: Sequence[Candidate], pairs: Pairs, suite: Sequence[SuiteTest] = ()
+    cluster: Cluster, candidates: Sequence[Candidate], pairs: Pairs, suite: Sequence[SuiteTest] = ()
 ) -> PreflightReport:
-    """Build the report. *facts* cover all of the cluster's nodes in hosts.toml, with PREFLIGHT and HA."""
-    record = cluster_conf(facts)
+    """Build the report. *cluster* has all of its nodes in hosts.toml, with PREFLIGHT and HA."""
+    record = cluster_conf(cluster)
     chosen = {candidate.name: candidate.links for candidate in candidates}
-    rows = [_row(facts, node, chosen, record) for node in facts.nodes]
+    rows = [_row(cluster, node, chosen, record) for node in cluster.nodes]
     if record is None and candidates:
-        join_findings = list(preflight.new_cluster_findings(facts, candidates=candidates, pairs=pairs))
+        join_findings = list(preflight.new_cluster_findings(cluster, candidates=candidates, pairs=pairs))
     else:
-        join_findings = list(preflight.preflight_findings(facts, joiners=candidates, pairs=pairs))
+        join_findings = list(preflight.preflight_findings(cluster, joiners=candidates, pairs=pairs))
         if all(row.standing is Standing.MEMBER for row in rows if row.name in chosen):
             # No node is joining, so check the network between the members instead.
-            join_findings += preflight_network.network_findings(facts, pairs, [row.name for row in rows])
+            join_findings += preflight_network.network_findings(cluster, pairs, [row.name for row in rows])
     pending = [row.name for row in rows if row.comes]
     if len(pending) > (record is None):
-        first = tuple(node for node in facts.nodes if node.name == pending[0])
+        first = tuple(node for node in cluster.nodes if node.name == pending[0])
         join_findings += joining.sole_member_watchdog_findings(
-            restrict_to_nodelist(facts) if record else replace(facts, nodes=first)
+            restrict_to_nodelist(cluster) if record else replace(cluster, nodes=first)
         )
     key_findings = (
-        [finding for node in restrict_to_nodelist(facts).responding_nodes for finding in host_key_findings(node)]
+        [finding for node in restrict_to_nodelist(cluster).responding_nodes for finding in host_key_findings(node)]
         if record
         else []
     )
-    findings = [*identity_findings(facts), *join_findings, *key_findings, *_suite_findings(facts, suite)]
+    findings = [*identity_findings(cluster), *join_findings, *key_findings, *_suite_findings(cluster, suite)]
     return PreflightReport(
-        **common_fields(facts, findings),
+        **common_fields(cluster, findings),
         founder="" if record or not candidates else candidates[0].name,
         nodes=tuple(row for row in rows if row.comes or row.standing in (Standing.MEMBER, Standing.AWAY)),
         pairs=pairs.all,
@@ -55,18 +55,18 @@ def preflight_report(
     )
 
 
-def _suite_findings(facts: Cluster, suite: Sequence[SuiteTest]) -> Iterator[Finding]:
+def _suite_findings(cluster: Cluster, suite: Sequence[SuiteTest]) -> Iterator[Finding]:
     for test in suite:
         if test.outcome is SuiteOutcome.FAILED:
-            where = test.node or f"cluster {facts.cluster}"
+            where = test.node or f"cluster {cluster.name}"
             message = f"acceptance test {test.name!r} failed on {where}"
-            yield ACCEPTANCE_TEST_FAILS.finding(test.node or f"@{facts.cluster}", message, [test.why])
+            yield ACCEPTANCE_TEST_FAILS.finding(test.node or f"@{cluster.name}", message, [test.why])
 
 
 def _row(
-    facts: Cluster, node: ClusterNode, chosen: Mapping[str, tuple[tuple[int, str], ...]], record: ConfFile | None
+    cluster: Cluster, node: ClusterNode, chosen: Mapping[str, tuple[tuple[int, str], ...]], record: ConfFile | None
 ) -> PreflightRow:
-    state = facts.standing_of(node.name)
+    state = cluster.standing_of(node.name)
     listed = {entry.name: entry.addresses for entry in record.conf.nodes} if record else {}
     owned, machine = node.known_guests.or_none, node.machine.or_none
     return PreflightRow(

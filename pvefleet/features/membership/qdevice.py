@@ -94,21 +94,21 @@ class _QdeviceChange(Procedure[QdevicePremise]):
     def special_hosts(self) -> SpecialHosts:
         return SpecialHosts(qnetd_address=self.qnetd)
 
-    def premise(self, facts: Cluster) -> QdevicePremise:
+    def premise(self, cluster: Cluster) -> QdevicePremise:
         """Return the cluster's nodes, a node that can log in to the QNetd server, and the missing packages."""
-        nodes, timers = qnetd_checks.cluster_node_names(facts), cluster_timers(facts)
+        nodes, timers = qnetd_checks.cluster_node_names(cluster), cluster_timers(cluster)
         if not nodes or timers is None:
             raise Refused(
-                f"no node of {facts.cluster} is a cluster member; create the cluster first",
-                hint=suggest(TaskCall("-H", facts.nodes[0].name, "cluster.create", facts.cluster)),
+                f"no node of {cluster.name} is a cluster member; create the cluster first",
+                hint=suggest(TaskCall("-H", cluster.nodes[0].name, "cluster.create", cluster.name)),
             )
         return QdevicePremise(
             nodes=nodes,
-            through=qnetd_checks.choose_login_node(facts),
-            configured=bool(qnetd_checks.configured_qnetd_host(facts)),
-            works=qnetd_checks.qdevice_works(facts, address=self.qnetd),
-            without_package=qnetd_checks.nodes_without_package(facts),
-            qnetd_not_running=not qnetd_checks.qnetd_is_running(facts).met,
+            through=qnetd_checks.choose_login_node(cluster),
+            configured=bool(qnetd_checks.configured_qnetd_host(cluster)),
+            works=qnetd_checks.qdevice_works(cluster, address=self.qnetd),
+            without_package=qnetd_checks.nodes_without_package(cluster),
+            qnetd_not_running=not qnetd_checks.qnetd_is_running(cluster).met,
             timeout=timers.rejoin,
         )
 
@@ -138,10 +138,10 @@ class SetUpQdevice(_QdeviceChange):
                 TaskCall("-H NODE cluster.join --redo-qdevice"),
             )
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the blockers of the setup, and the leftovers that are removed first."""
-        yield from qnetd_checks.setup_findings(facts, install=self.install)
-        yield from qnetd_checks.leftover_findings(facts)
+        yield from qnetd_checks.setup_findings(cluster, install=self.install)
+        yield from qnetd_checks.leftover_findings(cluster)
 
     def lanes(self, premise: QdevicePremise) -> Iterator[Lane]:
         """Yield one lane that removes leftovers, installs packages and sets up the QDevice, unless it works."""
@@ -196,11 +196,11 @@ class RemoveQdevice(_QdeviceChange):
     def nothing_to_do_reason(self) -> str:
         return "the cluster has no QDevice and no leftover QDevice configuration"
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        yield from qnetd_checks.offline_node_findings(facts)
-        yield from qnetd_checks.leftover_findings(facts)
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        yield from qnetd_checks.offline_node_findings(cluster)
+        yield from qnetd_checks.leftover_findings(cluster)
         if self.purge_host:
-            yield from qnetd_checks.purge_findings(facts)
+            yield from qnetd_checks.purge_findings(cluster)
 
     def lanes(self, premise: QdevicePremise) -> Iterator[Lane]:
         """Yield one lane that removes the QDevice, its leftovers and, if requested, corosync-qnetd."""

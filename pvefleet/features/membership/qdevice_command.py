@@ -36,7 +36,7 @@ def remove(fleet: Fleet, *, purge_host: bool) -> RemoveQdevice:
 
 def status(fleet: Fleet) -> QdeviceReport:
     """Return the QDevice report. When a recording is replayed, the QNetd server is not queried."""
-    facts = fleet.facts()
+    cluster = fleet.facts()
     if fleet.replay is None:
-        facts = replace(facts, qnetd=query_qnetd(fleet, configured_qnetd_host(facts)))
-    return qdevice_report(facts)
+        cluster = replace(cluster, qnetd=query_qnetd(fleet, configured_qnetd_host(cluster)))
+    return qdevice_report(cluster)

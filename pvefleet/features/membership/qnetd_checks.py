@@ -43,52 +43,52 @@ def parse_qnetd_address(text: str) -> str:
         raise UsageError(f"{text!r} is not a valid IP address", hint=hint) from error
 
 
-def configured_qnetd_host(facts: Cluster) -> str:
+def configured_qnetd_host(cluster: Cluster) -> str:
     """Return the address of the QNetd server in corosync.conf; empty without a QDevice.
 
     A node that collects its own facts has no hosts.toml, so the cluster cannot be identified by its name in that file.
     """
-    record = facts.corosync_conf if facts.here else cluster_conf(facts)
+    record = cluster.corosync_conf if cluster.here else cluster_conf(cluster)
     device = record.conf.qdevice if record else None
     return (device.host or "") if device else ""
 
 
-def cluster_node_names(facts: Cluster) -> tuple[str, ...]:
+def cluster_node_names(cluster: Cluster) -> tuple[str, ...]:
     """Return the names of the cluster's nodes as they appear in hosts.toml."""
-    return tuple(node.name for node in restrict_to_nodelist(facts).nodes)
+    return tuple(node.name for node in restrict_to_nodelist(cluster).nodes)
 
 
-def qdevice_works(facts: Cluster, *, address: str) -> bool:
+def qdevice_works(cluster: Cluster, *, address: str) -> bool:
     """Return whether the QDevice uses the server at *address*, and is connected and voting on every node."""
-    return configured_qnetd_host(facts) == address and is_qdevice_voting(restrict_to_nodelist(facts)).met
+    return configured_qnetd_host(cluster) == address and is_qdevice_voting(restrict_to_nodelist(cluster)).met
 
 
-def setup_findings(facts: Cluster, *, install: bool) -> Iterator[Finding]:
-    """Yield the findings for setting up a QDevice; none if it already works. *facts* must include QNETD."""
-    qnetd_facts = facts.qnetd or _NO_FACTS
-    if qdevice_works(facts, address=qnetd_facts.address):
+def setup_findings(cluster: Cluster, *, install: bool) -> Iterator[Finding]:
+    """Yield the findings for setting up a QDevice; none if it already works. The facts must include QNETD."""
+    qnetd_facts = cluster.qnetd or _NO_FACTS
+    if qdevice_works(cluster, address=qnetd_facts.address):
         return
-    nodes, current_host = cluster_node_names(facts), configured_qnetd_host(facts)
+    nodes, current_host = cluster_node_names(cluster), configured_qnetd_host(cluster)
     sides = _node_states(qnetd_facts, nodes)
     if current_host not in ("", qnetd_facts.address):
-        yield OTHER_QDEVICE.finding(facts.cluster, f"cluster {facts.cluster} already has a QDevice on {current_host}")
+        yield OTHER_QDEVICE.finding(cluster.name, f"cluster {cluster.name} already has a QDevice on {current_host}")
     if len(nodes) % 2:
-        message = f"cluster {facts.cluster} has an odd number of nodes ({len(nodes)}), so a QDevice is not supported"
-        yield ODD_NUMBER_OF_NODES.finding(facts.cluster, message)
-    yield from offline_node_findings(facts)
-    yield from _link_0_findings(facts)
+        message = f"cluster {cluster.name} has an odd number of nodes ({len(nodes)}), so a QDevice is not supported"
+        yield ODD_NUMBER_OF_NODES.finding(cluster.name, message)
+    yield from offline_node_findings(cluster)
+    yield from _link_0_findings(cluster)
     yield from _server_in_cluster_findings(qnetd_facts)
     for side in sides:
         if not (side.installed or install):
             yield QDEVICE_NOT_INSTALLED.finding(side.node, f"corosync-qdevice is not installed on {side.node}")
     yield from _server_findings(qnetd_facts, sides, install=install)
-    yield from foreign_client_findings(facts)
-    signed = qnetd_facts.server is not None and facts.cluster in qnetd_facts.server.signed
+    yield from foreign_client_findings(cluster)
+    signed = qnetd_facts.server is not None and cluster.name in qnetd_facts.server.signed
     # Leftover keys on a node, or a client with this cluster name, explain the certificate and have their own findings.
-    already_reported = any(_describe_leftovers(side) for side in sides) or _foreign_clients(facts)
+    already_reported = any(_describe_leftovers(side) for side in sides) or _foreign_clients(cluster)
     if signed and not current_host and not already_reported:
         message = (
-            f"QNetd server {qnetd_facts.address} has already issued a certificate for a cluster named {facts.cluster}"
+            f"QNetd server {qnetd_facts.address} has already issued a certificate for a cluster named {cluster.name}"
         )
         yield QNETD_CERTIFICATE_EXISTS.finding(qnetd_facts.address, message)
 
@@ -102,64 +102,66 @@ def host_findings(qnetd_facts: QnetdFacts, nodes: Sequence[str]) -> Iterator[Fin
     yield from _server_findings(qnetd_facts, _node_states(qnetd_facts, nodes), install=True)
 
 
-def offline_node_findings(facts: Cluster) -> Iterator[Finding]:
+def offline_node_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node in the nodelist that is not currently a member."""
-    for name in cluster_node_names(facts):
-        if facts.standing_of(name) is not Standing.MEMBER:
+    for name in cluster_node_names(cluster):
+        if cluster.standing_of(name) is not Standing.MEMBER:
             yield OFFLINE_NODE_BLOCKS_QDEVICE.finding(name, f"{name} is offline, but QDevice changes need all nodes")
 
 
-def foreign_client_findings(facts: Cluster) -> Iterator[Finding]:
+def foreign_client_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding if the QNetd server has clients that use this cluster's name but are not its nodes."""
-    clients = _foreign_clients(facts)
-    if facts.qnetd and clients:
+    clients = _foreign_clients(cluster)
+    if cluster.qnetd and clients:
         message = (
-            f"QNetd server {facts.qnetd.address} has a client that uses the cluster name {facts.cluster}, "
+            f"QNetd server {cluster.qnetd.address} has a client that uses the cluster name {cluster.name}, "
             "but is not a node of this cluster"
         )
-        yield QNETD_HAS_UNKNOWN_CLIENT.finding(facts.qnetd.address, message, clients)
+        yield QNETD_HAS_UNKNOWN_CLIENT.finding(cluster.qnetd.address, message, clients)
 
 
-def leftover_findings(facts: Cluster) -> Iterator[Finding]:
+def leftover_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node with QDevice leftovers, if the cluster has no QDevice."""
-    if configured_qnetd_host(facts):
+    if configured_qnetd_host(cluster):
         return
-    for side in _node_states(facts.qnetd or _NO_FACTS, cluster_node_names(facts)):
+    for side in _node_states(cluster.qnetd or _NO_FACTS, cluster_node_names(cluster)):
         if _describe_leftovers(side):
             yield QDEVICE_LEFTOVERS.finding(
                 side.node, f"{side.node} still has {_describe_leftovers(side)} from a previous QDevice"
             )
 
 
-def purge_findings(facts: Cluster) -> Iterator[Finding]:
+def purge_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the blockers for uninstalling corosync-qnetd from the server."""
-    qnetd_facts = facts.qnetd or _NO_FACTS
+    qnetd_facts = cluster.qnetd or _NO_FACTS
     if qnetd_facts.server is None:
         yield _no_login_finding(qnetd_facts, qnetd_facts.sides)
         return
-    others = (*_other_clusters(qnetd_facts.server, facts.cluster), *_foreign_clients(facts))
+    others = (*_other_clusters(qnetd_facts.server, cluster.name), *_foreign_clients(cluster))
     if others:
         message = f"QNetd server {qnetd_facts.address} is also used by {', '.join(others)}"
         yield QNETD_USED_BY_OTHERS.finding(qnetd_facts.address, message)
 
 
-def choose_login_node(facts: Cluster) -> str:
+def choose_login_node(cluster: Cluster) -> str:
     """Return the first cluster node that can log in to the QNetd server, or else the first cluster node."""
-    nodes = cluster_node_names(facts)
-    with_login = (side.node for side in _node_states(facts.qnetd or _NO_FACTS, nodes) if side.server)
+    nodes = cluster_node_names(cluster)
+    with_login = (side.node for side in _node_states(cluster.qnetd or _NO_FACTS, nodes) if side.server)
     return next(with_login, nodes[0] if nodes else "")
 
 
-def nodes_without_package(facts: Cluster) -> tuple[str, ...]:
+def nodes_without_package(cluster: Cluster) -> tuple[str, ...]:
     """Return the cluster nodes on which corosync-qdevice is not installed."""
     return tuple(
-        side.node for side in _node_states(facts.qnetd or _NO_FACTS, cluster_node_names(facts)) if not side.installed
+        side.node
+        for side in _node_states(cluster.qnetd or _NO_FACTS, cluster_node_names(cluster))
+        if not side.installed
     )
 
 
-def qnetd_is_running(facts: Cluster) -> Verdict:
+def qnetd_is_running(cluster: Cluster) -> Verdict:
     """Check that corosync-qnetd is running on the server."""
-    qnetd_facts = facts.qnetd or _NO_FACTS
+    qnetd_facts = cluster.qnetd or _NO_FACTS
     return (
         MET
         if qnetd_facts.server and qnetd_facts.server.runs
@@ -167,9 +169,9 @@ def qnetd_is_running(facts: Cluster) -> Verdict:
     )
 
 
-def packages_are_ready(facts: Cluster, *, nodes: Sequence[str]) -> Verdict:
+def packages_are_ready(cluster: Cluster, *, nodes: Sequence[str]) -> Verdict:
     """Check that all *nodes* have corosync-qdevice and can reach the server, and that corosync-qnetd is running."""
-    qnetd_facts = facts.qnetd or _NO_FACTS
+    qnetd_facts = cluster.qnetd or _NO_FACTS
     for node in nodes:
         side = qnetd_facts.side(node)
         if side is None:
@@ -178,28 +180,28 @@ def packages_are_ready(facts: Cluster, *, nodes: Sequence[str]) -> Verdict:
             return unmet(f"corosync-qdevice is not installed on {node}")
         if not side.can_connect:
             return unmet(f"{node} cannot reach QNetd server {qnetd_facts.address} on TCP port 5403")
-    return qnetd_is_running(facts)
+    return qnetd_is_running(cluster)
 
 
-def has_no_leftovers(facts: Cluster, *, nodes: Sequence[str], through: str, task: str) -> Verdict:
+def has_no_leftovers(cluster: Cluster, *, nodes: Sequence[str], through: str, task: str) -> Verdict:
     """Check that an earlier QDevice left nothing behind. A working QDevice or a running setup is not a leftover."""
-    running = task_on(facts, node=through, task=task)
-    if (running and running.running) or is_qdevice_voting(restrict_to_nodelist(facts)).met:
+    running = task_on(cluster, node=through, task=task)
+    if (running and running.running) or is_qdevice_voting(restrict_to_nodelist(cluster)).met:
         return MET
     for node in nodes:
-        side = (facts.qnetd or _NO_FACTS).side(node)
+        side = (cluster.qnetd or _NO_FACTS).side(node)
         if side is None:
             return unmet(f"the QDevice state of {node} could not be read")
         if _describe_leftovers(side):
             return unmet(f"{node} still has {_describe_leftovers(side)} from a previous QDevice")
-    return is_qdevice_removed(facts, staying=nodes)
+    return is_qdevice_removed(cluster, staying=nodes)
 
 
-def setup_has_not_failed(facts: Cluster, *, through: str, task: str) -> Verdict:
+def setup_has_not_failed(cluster: Cluster, *, through: str, task: str) -> Verdict:
     """Fail permanently if the setup task has ended without configuring a QDevice, because waiting cannot help."""
-    record = cluster_conf(facts)
+    record = cluster_conf(cluster)
     unconfigured = record is not None and record.conf.qdevice is None
-    ended = unconfigured and is_not_running(facts, node=through, task=task).met
+    ended = unconfigured and is_not_running(cluster, node=through, task=task).met
     return failed_permanently("pvecm qdevice setup ended without configuring a QDevice") if ended else MET
 
 
@@ -214,9 +216,9 @@ def qnetd_is_unused(facts: Cluster) -> Verdict:
     return unmet(f"QNetd server {qnetd_facts.address} is still used by {', '.join(others)}") if others else MET
 
 
-def qnetd_is_uninstalled(facts: Cluster) -> Verdict:
+def qnetd_is_uninstalled(cluster: Cluster) -> Verdict:
     """Check that corosync-qnetd is neither installed nor running on the server."""
-    qnetd_facts = facts.qnetd or _NO_FACTS
+    qnetd_facts = cluster.qnetd or _NO_FACTS
     if qnetd_facts.server is None:
         return unmet(f"could not determine whether corosync-qnetd is installed on {qnetd_facts.address}")
     present = qnetd_facts.server.installed or qnetd_facts.server.runs
@@ -248,8 +250,8 @@ def _foreign_clients(facts: Cluster) -> tuple[str, ...]:
     return tuple(f"node {client.nodeid} from {client.address}" for client in clients if client.nodeid not in own_ids)
 
 
-def _link_0_findings(facts: Cluster) -> Iterator[Finding]:
-    record = cluster_conf(facts)
+def _link_0_findings(cluster: Cluster) -> Iterator[Finding]:
+    record = cluster_conf(cluster)
     for node in record.conf.nodes if record else ():
         if 0 not in dict(node.addresses):
             message = f"{node.name} has no address on corosync link 0"

@@ -18,20 +18,20 @@ from pvefleet.model.quorum.qdevice import algorithm_suits_node_count, configured
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 
-def restrict_to_nodes(facts: Cluster, names: Collection[str]) -> Cluster:
-    """Return *facts* restricted to the nodes in *names*, so that cluster-wide checks apply only to them."""
-    return replace(facts, nodes=tuple(node for node in facts.nodes if node.name in names))
+def restrict_to_nodes(cluster: Cluster, names: Collection[str]) -> Cluster:
+    """Return *cluster* restricted to the nodes in *names*, so that cluster-wide checks apply only to them."""
+    return replace(cluster, nodes=tuple(node for node in cluster.nodes if node.name in names))
 
 
-def cluster_address(facts: Cluster, name: str) -> str:
+def cluster_address(cluster: Cluster, name: str) -> str:
     """Return the address at which other nodes reach a node: from pmxcfs, or else its first link. Empty if unknown."""
-    pve_name = facts.names.in_cluster(name)
-    for node in facts.responding_nodes:
+    pve_name = cluster.names.in_cluster(name)
+    for node in cluster.responding_nodes:
         known = node.members.value.nodes if node.members.or_none else ()
         found = next((member.ip for member in known if member.name == pve_name and member.ip), None)
         if found:
             return found
-    peer = facts.membership.by_name(name)
+    peer = cluster.membership.by_name(name)
     return peer.addresses[0][1] if peer else ""
 
 
@@ -40,19 +40,19 @@ def is_node_quorate(node: ClusterNode) -> bool:
     return bool(node.quorum.or_none and node.quorum.value.quorate)
 
 
-def needs_shutdown(facts: Cluster, leaving: Collection[str], *, dead: bool) -> bool:
+def needs_shutdown(cluster: Cluster, leaving: Collection[str], *, dead: bool) -> bool:
     """Return whether a node in *leaving* is a member and must be shut down first. False if they are declared *dead*."""
-    return not dead and any(facts.standing_of(node) is Standing.MEMBER for node in leaving)
+    return not dead and any(cluster.standing_of(node) is Standing.MEMBER for node in leaving)
 
 
-def expected_votes_for_removal(facts: Cluster, leaving: Sequence[str], *, with_qdevice: bool) -> int:
+def expected_votes_for_removal(cluster: Cluster, leaving: Sequence[str], *, with_qdevice: bool) -> int:
     """Return the expected votes that keep the remaining nodes quorate throughout, or 0 if no change is needed.
 
     The current expected votes are irrelevant, because each ``pvecm delnode`` ends with a reload that resets them to
     the sum of the nodelist. Each removal lowers that sum, so votes that suffice at the start also suffice at the end.
     *with_qdevice* says whether the QDevice is still configured during the removal.
     """
-    status, members, record = expected.main_quorum_status(facts), facts.membership, facts.corosync_conf
+    status, members, record = expected.main_quorum_status(cluster), cluster.membership, cluster.corosync_conf
     if status is None or record is None:
         return 0
     staying = sum(member.votes for member in status.members if members.name_of(member.nodeid) not in leaving)
@@ -63,12 +63,12 @@ def expected_votes_for_removal(facts: Cluster, leaving: Sequence[str], *, with_q
     return 0 if staying + cast >= configured // 2 + 1 else staying + cast
 
 
-def votes_after_each_removal(facts: Cluster, leaving: Sequence[str], *, with_qdevice: bool) -> tuple[int, ...]:
+def votes_after_each_removal(cluster: Cluster, leaving: Sequence[str], *, with_qdevice: bool) -> tuple[int, ...]:
     """Return the total votes now and after the removal of each node.
 
     They include the QDevice's if *with_qdevice* is set.
     """
-    record, members = facts.corosync_conf, facts.membership
+    record, members = cluster.corosync_conf, cluster.membership
     sums = [sum(peer.votes for peer in members.peers)]
     if with_qdevice and record is not None:
         sums[0] += configured_qdevice_votes(record.conf) or 0
@@ -78,65 +78,65 @@ def votes_after_each_removal(facts: Cluster, leaving: Sequence[str], *, with_qde
     return tuple(sums)
 
 
-def has_no_guests(facts: Cluster, *, node: str, pve_name: str) -> Verdict:
+def has_no_guests(cluster: Cluster, *, node: str, pve_name: str) -> Verdict:
     """Check that the node owns no guest configuration and runs no guest."""
-    owned = guests_on(reported_guests(facts).value, facts.names.in_inventory(pve_name))
+    owned = guests_on(reported_guests(cluster).value, cluster.names.in_inventory(pve_name))
     if owned:
         return unmet(f"{node} still owns guests: {', '.join(map(str, owned))}")
-    node_facts = facts.find_node(node)
+    node_facts = cluster.find_node(node)
     running = node_facts.guest_processes.or_none if node_facts else None
     vmids = sorted(running.with_process) if running else []
     return unmet(f"guests are still running on {node}: {', '.join(map(str, vmids))}") if vmids else MET
 
 
-def are_down_or_unconfigured(facts: Cluster, *, names: Collection[str]) -> Verdict:
+def are_down_or_unconfigured(cluster: Cluster, *, names: Collection[str]) -> Verdict:
     """Check that none of these nodes can act as a member: each is confirmed down or has no cluster configuration."""
-    by_name = {node.name: node for node in facts.nodes}
+    by_name = {node.name: node for node in cluster.nodes}
     to_confirm = [name for name in names if not (by_name[name].responded and in_no_cluster(by_name[name]))]
-    return expected.are_confirmed_down(facts, names=to_confirm)
+    return expected.are_confirmed_down(cluster, names=to_confirm)
 
 
-def is_down_or_removed(facts: Cluster, *, node: str) -> Verdict:
+def is_down_or_removed(cluster: Cluster, *, node: str) -> Verdict:
     """Check that the node is confirmed down or has left the nodelist, after which no evidence is collected for it."""
-    verdict = are_down_or_unconfigured(facts, names=(node,)) if is_in_nodelist(facts, node) else MET
-    responded = any(node_facts.name == node and node_facts.responded for node_facts in facts.nodes)
+    verdict = are_down_or_unconfigured(cluster, names=(node,)) if is_in_nodelist(cluster, node) else MET
+    responded = any(node_facts.name == node and node_facts.responded for node_facts in cluster.nodes)
     return unmet(f"{node} is still running") if responded and not verdict.met else verdict
 
 
-def is_removed_from_nodelist(facts: Cluster, *, pve_name: str, staying: Collection[str]) -> Verdict:
+def is_removed_from_nodelist(cluster: Cluster, *, pve_name: str, staying: Collection[str]) -> Verdict:
     """Check that no remaining node's corosync.conf lists the node.
 
     :func:`are_remaining_nodes_healthy` checks that the file is loaded.
     """
-    for node in restrict_to_nodes(facts, staying).nodes:
+    for node in restrict_to_nodes(cluster, staying).nodes:
         file = node.conf_running_file.value
         if pve_name in {entry.name for entry in file.conf.nodes}:
             return unmet(f"corosync.conf on {node.name} still lists {pve_name}")
     return MET
 
 
-def are_remaining_nodes_healthy(facts: Cluster, *, staying: Collection[str]) -> Verdict:
+def are_remaining_nodes_healthy(cluster: Cluster, *, staying: Collection[str]) -> Verdict:
     """Check that the remaining nodes are quorate, run the same configuration, and can write to /etc/pve."""
-    verdict = expected.are_nodes_quorate(facts, names=tuple(staying))
+    verdict = expected.are_nodes_quorate(cluster, names=tuple(staying))
     if verdict.met:
-        verdict = cluster_health.all_run_same_config(restrict_to_nodes(facts, staying))
+        verdict = cluster_health.all_run_same_config(restrict_to_nodes(cluster, staying))
     for name in staying:
         if verdict.met:
-            verdict = cluster_health.is_pmxcfs_writable(facts, node=name)
+            verdict = cluster_health.is_pmxcfs_writable(cluster, node=name)
     return verdict
 
 
-def qdevice_to_remove(facts: Cluster, leaving: Collection[str], *, leaving_node_runs: bool) -> str:
+def qdevice_to_remove(cluster: Cluster, leaving: Collection[str], *, leaving_node_runs: bool) -> str:
     """Return the host of the QDevice if the QDevice must be removed too, otherwise an empty string.
 
     Proxmox VE removes a QDevice only while all nodes in the nodelist are online. If the departing node is not running,
     that is possible only after its removal. A QDevice that suits the number of remaining nodes can then stay, for
     example after an interrupted join.
     """
-    record = facts.corosync_conf
+    record = cluster.corosync_conf
     if record is None or record.conf.qdevice is None:
         return ""
-    staying = [peer for peer in facts.membership.peers if peer.name not in leaving]
+    staying = [peer for peer in cluster.membership.peers if peer.name not in leaving]
     return (
         record.conf.qdevice.host or ""
         if leaving_node_runs or not algorithm_suits_node_count(record.conf.qdevice, len(staying))
@@ -144,33 +144,35 @@ def qdevice_to_remove(facts: Cluster, leaving: Collection[str], *, leaving_node_
     )
 
 
-def is_whole_cluster_online(facts: Cluster, *, names: Collection[str]) -> Verdict:
+def is_whole_cluster_online(cluster: Cluster, *, names: Collection[str]) -> Verdict:
     """Check that *names* covers the whole nodelist and that all of these nodes are quorate members."""
-    others = [peer.name for peer in facts.membership.peers if peer.name not in names]
+    others = [peer.name for peer in cluster.membership.peers if peer.name not in names]
     if others:
         return unmet(f"Proxmox VE requires all nodes to be online for this step, but {others[0]} is offline")
-    return cluster_health.all_nodes_are_members(restrict_to_nodes(facts, names))
+    return cluster_health.all_nodes_are_members(restrict_to_nodes(cluster, names))
 
 
-def is_qdevice_removed(facts: Cluster, *, staying: Collection[str]) -> Verdict:
+def is_qdevice_removed(cluster: Cluster, *, staying: Collection[str]) -> Verdict:
     """Check that no remaining node has a QDevice in its corosync.conf."""
-    for node in restrict_to_nodes(facts, staying).nodes:
+    for node in restrict_to_nodes(cluster, staying).nodes:
         file = node.conf_running_file.value
         if file.conf.qdevice is not None:
             return unmet(f"corosync.conf on {node.name} still contains the QDevice")
     return MET
 
 
-def is_node_cleaned_up(facts: Cluster, *, pve_name: str, staying: Collection[str]) -> Verdict:
+def is_node_cleaned_up(cluster: Cluster, *, pve_name: str, staying: Collection[str]) -> Verdict:
     """Check that the node's SSH keys and directory are gone from /etc/pve. A directory that holds guests may stay."""
     searches = [
         node[MENTIONS].references.value
-        for node in restrict_to_nodes(facts, staying).nodes
+        for node in restrict_to_nodes(cluster, staying).nodes
         if node[MENTIONS].references.or_none
     ]
     if not searches:
         return unmet(f"could not search /etc/pve for references to {pve_name} on any remaining node")
-    if pve_name in searches[0].directories and not facts.reported_on(facts.names.in_inventory(pve_name)):
+    if pve_name in searches[0].directories and not cluster.reported_on(cluster.names.in_inventory(pve_name)):
         return unmet(f"/etc/pve/nodes/{pve_name} still exists")
-    key_files = [line.file for line in find_node_references(facts, pve_name, staying) if is_ssh_key_of(line, pve_name)]
+    key_files = [
+        line.file for line in find_node_references(cluster, pve_name, staying) if is_ssh_key_of(line, pve_name)
+    ]
     return unmet(f"/etc/pve/{key_files[0]} still has an entry for {pve_name}") if key_files else MET

@@ -138,68 +138,68 @@ class RemoveNode(Procedure[RemovePremise]):
                 TaskCall("replication.status"),
             )
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the blockers of the removal, and the settings that refer to the nodes."""
-        found = remove_findings.removal_findings(facts, self.nodes, dead=self.dead, provable=self.provable)
+        found = remove_findings.removal_findings(cluster, self.nodes, dead=self.dead, provable=self.provable)
         if not self.dead:
-            outage = outage_of(facts, nodes=self.nodes, moved=facts.guests_by_vmid)
-            yield from planned_storage_findings(outage, running_dependents(facts, outage))
-        if not self._needs_drain(facts):
+            outage = outage_of(cluster, nodes=self.nodes, moved=cluster.guests_by_vmid)
+            yield from planned_storage_findings(outage, running_dependents(cluster, outage))
+        if not self._needs_drain(cluster):
             yield from found
             return
         resolved = [LEAVING_NODE_HAS_GUESTS]
-        resolved += [LEAVING_NODE_IS_REPLICA_TARGET] if incoming_jobs(facts, self.nodes[0]) else []
+        resolved += [LEAVING_NODE_IS_REPLICA_TARGET] if incoming_jobs(cluster, self.nodes[0]) else []
         yield from (finding for finding in found if finding.code not in resolved)
-        yield from drain_findings(facts, self.nodes[0], ALL_GUESTS)
+        yield from drain_findings(cluster, self.nodes[0], ALL_GUESTS)
 
-    def impact(self, premise: RemovePremise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: RemovePremise, cluster: Cluster) -> tuple[str, ...]:
         action = "powered off and permanently removed" if premise.is_member else "permanently removed"
         nodes = f"{action} from the cluster: {listed(self.nodes)}"
         if premise.emptied:
             return (nodes, *drain_impact((premise.emptied,), until="started manually"))
-        stranded = sorted(vmid for leaving in premise.leaving for vmid in facts.reported_on(leaving.node))
+        stranded = sorted(vmid for leaving in premise.leaving for vmid in cluster.reported_on(leaving.node))
         return (nodes, f"guests that stay down until they are recovered: {listed(stranded)}") if stranded else (nodes,)
 
-    def plan_details(self, premise: RemovePremise | None, facts: Cluster) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: RemovePremise | None, cluster: Cluster) -> Details:  # noqa: ARG002
         node = self.nodes[0]
         return Details(
-            guests=tuple(guest_verdicts(facts, node, ALL_GUESTS).rows(node)) if self._needs_drain(facts) else ()
+            guests=tuple(guest_verdicts(cluster, node, ALL_GUESTS).rows(node)) if self._needs_drain(cluster) else ()
         )
 
     def run_details(self, outcome: Outcome[RemovePremise]) -> Details:
         drain = outcome.premise.emptied
         return Details(guests=tuple(map(migration_row, drain.migrations)) if drain and outcome.done else ())
 
-    def _needs_drain(self, facts: Cluster) -> bool:
-        return self.drain and removal.needs_shutdown(facts, self.nodes, dead=self.dead)
+    def _needs_drain(self, cluster: Cluster) -> bool:
+        return self.drain and removal.needs_shutdown(cluster, self.nodes, dead=self.dead)
 
-    def premise(self, facts: Cluster) -> RemovePremise:
+    def premise(self, cluster: Cluster) -> RemovePremise:
         """Return the leaving and remaining nodes, and the votes needed for quorum during the removal."""
-        record, timers = facts.corosync_conf, cluster_timers(facts)
-        staying = tuple(name for name in expected.online_nodes(facts) if name not in self.nodes)
+        record, timers = cluster.corosync_conf, cluster_timers(cluster)
+        staying = tuple(name for name in expected.online_nodes(cluster) if name not in self.nodes)
         if record is None or timers is None or not staying:
             raise Refused("the corosync membership could not be read from any node that would remain in the cluster")
-        through = votes.corosync_restart_order(facts, staying)[0]
-        runs = removal.needs_shutdown(facts, self.nodes, dead=self.dead)
-        lowered_votes = removal.expected_votes_for_removal(facts, self.nodes, with_qdevice=not runs)
-        pve_names = facts.names.cluster_names
-        vote_totals = removal.votes_after_each_removal(facts, self.nodes, with_qdevice=not runs)
-        verdicts = guest_verdicts(facts, self.nodes[0], ALL_GUESTS) if self._needs_drain(facts) else None
-        manager = facts.ha.manager
+        through = votes.corosync_restart_order(cluster, staying)[0]
+        runs = removal.needs_shutdown(cluster, self.nodes, dead=self.dead)
+        lowered_votes = removal.expected_votes_for_removal(cluster, self.nodes, with_qdevice=not runs)
+        pve_names = cluster.names.cluster_names
+        vote_totals = removal.votes_after_each_removal(cluster, self.nodes, with_qdevice=not runs)
+        verdicts = guest_verdicts(cluster, self.nodes[0], ALL_GUESTS) if self._needs_drain(cluster) else None
+        manager = cluster.ha.manager
         return RemovePremise(
             leaving=tuple(
                 LeavingNode(node, pve_names[node], through, staying, lowered_votes, before, after)
                 for node, before, after in zip(self.nodes, vote_totals, vote_totals[1:], strict=False)
             ),
-            addresses={node: removal.cluster_address(facts, node) for node in self.nodes},
-            away=tuple(name for name in expected.offline_nodes(facts) if name not in self.nodes),
+            addresses={node: removal.cluster_address(cluster, node) for node in self.nodes},
+            away=tuple(name for name in expected.offline_nodes(cluster) if name not in self.nodes),
             is_member=runs,
-            device=removal.qdevice_to_remove(facts, self.nodes, leaving_node_runs=runs),
+            device=removal.qdevice_to_remove(cluster, self.nodes, leaving_node_runs=runs),
             timeout=timers.rejoin,
-            emptied=plan_drain(facts, self.nodes[0], verdicts) if verdicts else None,
+            emptied=plan_drain(cluster, self.nodes[0], verdicts) if verdicts else None,
             jobs=tuple(reversed_job_groups(verdicts)) if verdicts else (),
             in_maintenance=runs and manager is not None and self.nodes[0] in manager.maintenance_requested,
-            incoming_jobs=incoming_jobs(facts, self.nodes[0]) if verdicts else (),
+            incoming_jobs=incoming_jobs(cluster, self.nodes[0]) if verdicts else (),
         )
 
     def lanes(self, premise: RemovePremise) -> Iterator[Lane]:

@@ -38,9 +38,9 @@ def reversed_job_groups(verdicts: GuestVerdicts) -> Iterator[JobGroup]:
     yield from ((OldJob(migration.job, migration.off),) for migration in verdicts.by_ha if migration.job)
 
 
-def incoming_jobs(facts: Cluster, node: str) -> tuple[OldJob, ...]:
+def incoming_jobs(cluster: Cluster, node: str) -> tuple[OldJob, ...]:
     """Return the jobs that replicate to *node*. Return none if one of them is already being removed."""
-    view = quorate_view(facts)
+    view = quorate_view(cluster)
     jobs = [job for job in view.jobs if effective_target(view, job) == node] if view else []
     return () if any(job.remove_job for job in jobs) else tuple(OldJob(job.id, job.disabled) for job in jobs)
 
@@ -82,9 +82,9 @@ def drain_for_removal_steps(
         )
 
 
-def no_job_targets_another_node(facts: Cluster, *, jobs: Sequence[str], node: str) -> Verdict:
+def no_job_targets_another_node(cluster: Cluster, *, jobs: Sequence[str], node: str) -> Verdict:
     """Check that removing *jobs* deletes replicas only on the leaving *node*."""
-    view = quorate_view(facts)
+    view = quorate_view(cluster)
     if view is None:
         return unmet("replication.cfg could not be read")
     other = next((job for job in view.jobs if job.id in jobs and effective_target(view, job) != node), None)
@@ -95,13 +95,13 @@ def no_job_targets_another_node(facts: Cluster, *, jobs: Sequence[str], node: st
     )
 
 
-def _passes_or_node_off(facts: Cluster, *, checks: tuple[Check, ...], leaving: LeavingNode) -> Verdict:
+def _passes_or_node_off(cluster: Cluster, *, checks: tuple[Check, ...], leaving: LeavingNode) -> Verdict:
     """Check that *checks* pass, or that the node is already off and owns no guests. Its maintenance is over by then."""
     off = (
         partial(is_offline, node=leaving.node),
         partial(removal.has_no_guests, node=leaving.node, pve_name=leaving.pve_name),
     )
-    return MET if first_unmet(off, facts).met else first_unmet(checks, facts)
+    return MET if first_unmet(off, cluster).met else first_unmet(checks, cluster)
 
 
 def end_maintenance_step(leaving: LeavingNode) -> ActionStep:

@@ -59,85 +59,85 @@ _REPAIR_FIRST = (
 _SID_PREFIXES = {"qemu": "vm", "lxc": "ct"}
 
 
-def removal_findings(facts: Cluster, names: Sequence[str], *, dead: bool, provable: bool) -> Iterator[Finding]:
+def removal_findings(cluster: Cluster, names: Sequence[str], *, dead: bool, provable: bool) -> Iterator[Finding]:
     """Yield the findings for removing the nodes *names*. See ``RemoveNode`` for *dead* and *provable*.
 
-    *facts* must include HA, EVIDENCE, GUESTS, MENTIONS, REPLICATION, GUEST_CONFIGS and ZFS.
+    The facts must include HA, EVIDENCE, GUESTS, MENTIONS, REPLICATION, GUEST_CONFIGS and ZFS.
     """
-    staying = tuple(name for name in expected.online_nodes(facts) if name not in names)
+    staying = tuple(name for name in expected.online_nodes(cluster) if name not in names)
     if not staying:
         yield NO_MEMBER_WOULD_REMAIN.finding(
             names[0], f"removing {', '.join(names)} would leave no online cluster member"
         )
         return
-    for node in (node for node in facts.nodes if node.name in names):
+    for node in (node for node in cluster.nodes if node.name in names):
         if dead:
-            yield from _dead_node_findings(facts, node, provable=provable)
-            yield from _ceph_findings(facts, node, staying)
-            yield from _last_copy_findings(facts, node, names)
+            yield from _dead_node_findings(cluster, node, provable=provable)
+            yield from _ceph_findings(cluster, node, staying)
+            yield from _last_copy_findings(cluster, node, names)
         else:
-            yield from _running_node_findings(facts, node, provable=provable)
+            yield from _running_node_findings(cluster, node, provable=provable)
             # An unreachable node already blocks the removal, and its volumes cannot be compared.
-            replicas = last_copy.replicas_on_nodes(facts, (node.name,)) if node.responded else ()
-            yield from last_copy.findings(facts, replicas)
-        yield from _reference_findings(facts, node, staying, dead=dead, provable=provable)
-    yield from _offline_node_findings(facts, names, staying, dead=dead)
-    runs = removal.needs_shutdown(facts, names, dead=dead)
-    device = removal.qdevice_to_remove(facts, names, leaving_node_runs=runs)
+            replicas = last_copy.replicas_on_nodes(cluster, (node.name,)) if node.responded else ()
+            yield from last_copy.findings(cluster, replicas)
+        yield from _reference_findings(cluster, node, staying, dead=dead, provable=provable)
+    yield from _offline_node_findings(cluster, names, staying, dead=dead)
+    runs = removal.needs_shutdown(cluster, names, dead=dead)
+    device = removal.qdevice_to_remove(cluster, names, leaving_node_runs=runs)
     if device:
-        offline = ", ".join(name for name in expected.offline_nodes(facts) if name not in names)
+        offline = ", ".join(name for name in expected.offline_nodes(cluster) if name not in names)
         timing = f"must be removed after {offline} is back online" if offline and not runs else "will also be removed"
-        yield QDEVICE_REMOVED_WITH_NODE.finding(facts.cluster, f"the QDevice on {device} {timing}", server=device)
+        yield QDEVICE_REMOVED_WITH_NODE.finding(cluster.name, f"the QDevice on {device} {timing}", server=device)
 
 
-def _dead_node_findings(facts: Cluster, node: ClusterNode, *, provable: bool) -> Iterator[Finding]:
-    if facts.standing_of(node.name) in (Standing.MEMBER, Standing.HALF_JOINED):
+def _dead_node_findings(cluster: Cluster, node: ClusterNode, *, provable: bool) -> Iterator[Finding]:
+    if cluster.standing_of(node.name) in (Standing.MEMBER, Standing.HALF_JOINED):
         finding = NODE_NOT_DEAD.finding(node.name, f"cannot remove {node.name} with --dead: the node is still running")
         # Omitting --dead helps only if nothing blocks the removal of the running node.
-        blocker = next(_running_node_findings(facts, node, provable=provable), None)
+        blocker = next(_running_node_findings(cluster, node, provable=provable), None)
         yield (
             replace(finding, evidence=(blocker.message, *blocker.evidence)).with_advice(blocker.advice)
             if blocker
             else finding
         )
-    guests = facts.reported_on(node.name)
+    guests = cluster.reported_on(node.name)
     if guests:
         numbers = ", ".join(map(str, guests))
         message = f"removing {node.name} would leave {count(len(guests), 'guest')} without a node: {numbers}"
         # A failover is possible only while the node is in the nodelist.
-        fix = () if is_in_nodelist(facts, node.name) else GUESTS_OF_FORMER_NODE.fix
-        evidence, vmids = tuple(_recovery_lines(facts, tuple(guests.items()))), ",".join(map(str, guests))
+        fix = () if is_in_nodelist(cluster, node.name) else GUESTS_OF_FORMER_NODE.fix
+        evidence, vmids = tuple(_recovery_lines(cluster, tuple(guests.items()))), ",".join(map(str, guests))
         yield GUESTS_REMAIN_ON_REMOVED_NODE.finding(node.name, message, evidence, fix=fix, guests=vmids)
 
 
-def _last_copy_findings(facts: Cluster, node: ClusterNode, names: Sequence[str]) -> Iterator[Finding]:
+def _last_copy_findings(cluster: Cluster, node: ClusterNode, names: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding if the dead *node* may hold the only data of guests that belong to other nodes."""
-    view = facts.replication
+    view = cluster.replication
     copied = {job.guest for job in view.jobs if effective_target(view, job) == node.name}
-    dropped = [replica for replica in last_copy.replicas_on_nodes(facts, names) if replica[0] in copied]
-    lost = [f"{finding.subject}: {', '.join(finding.evidence)}" for finding in last_copy.findings(facts, dropped)]
+    dropped = [replica for replica in last_copy.replicas_on_nodes(cluster, names) if replica[0] in copied]
+    lost = [f"{finding.subject}: {', '.join(finding.evidence)}" for finding in last_copy.findings(cluster, dropped)]
     if lost:
         yield DEAD_NODE_HAS_LAST_DATA.finding(
             node.name, f"{node.name} may hold the only remaining data of {count(len(lost), 'guest')}", lost
         )
 
 
-def _running_node_findings(facts: Cluster, node: ClusterNode, *, provable: bool) -> Iterator[Finding]:
-    state = facts.standing_of(node.name)
+def _running_node_findings(cluster: Cluster, node: ClusterNode, *, provable: bool) -> Iterator[Finding]:
+    state = cluster.standing_of(node.name)
     if state is Standing.AWAY or (state is Standing.MEMBER and not node.responded):
         problem = "offline in corosync" if node.responded else "unreachable"
         # --dead is refused for a node that shows a sign of life.
         fix: Fix = ()
         if node.responded or state is Standing.MEMBER:
             fix = _REPAIR_FIRST
-        elif facts.reported_on(node.name):
+        elif cluster.reported_on(node.name):
             text = "Fail over its guests first, which is no longer possible after the removal"
             fix = (pvefleet_step(text, failover_command(node.name)), *LEAVING_NODE_UNREACHABLE.fix)
         message = f"cannot shut down {node.name} for removal: the node is {problem}"
         yield LEAVING_NODE_UNREACHABLE.finding(node.name, message, fix=fix)
         return
-    empty = removal.has_no_guests(facts, node=node.name, pve_name=node.pve_name)
-    if not empty.met and node.name in separated_nodes(facts):
+    empty = removal.has_no_guests(cluster, node=node.name, pve_name=node.pve_name)
+    if not empty.met and node.name in separated_nodes(cluster):
         evidence = [f"{node.name} was separated from the cluster, so its guests cannot migrate until it joins again"]
         yield LEAVING_NODE_HAS_GUESTS.finding(node.name, empty.why, evidence, fix=NODE_SEPARATED.fix)
     elif not empty.met:
@@ -151,9 +151,9 @@ def _running_node_findings(facts: Cluster, node: ClusterNode, *, provable: bool)
         yield POWER_OFF_UNVERIFIABLE.finding(node.name, message)
 
 
-def _recovery_lines(facts: Cluster, guests: Sequence[tuple[int, str]]) -> Iterator[str]:
+def _recovery_lines(cluster: Cluster, guests: Sequence[tuple[int, str]]) -> Iterator[str]:
     """Yield lines that list which of a dead node's guests HA recovers and which need manual recovery."""
-    managed = facts.ha.resources.or_none
+    managed = cluster.ha.resources.or_none
     if managed is None:
         yield "could not determine which of these guests are HA resources"
         return
@@ -166,86 +166,86 @@ def _recovery_lines(facts: Cluster, guests: Sequence[tuple[int, str]]) -> Iterat
         yield f"guests that need manual recovery: {', '.join(others)}"
 
 
-def _ceph_findings(facts: Cluster, node: ClusterNode, staying: Sequence[str]) -> Iterator[Finding]:
+def _ceph_findings(cluster: Cluster, node: ClusterNode, staying: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding if the cluster uses Ceph. The dead node cannot report its services, and Ceph is not queried."""
     name = node.pve_name
-    if not any(peer[MENTIONS].ceph_services.or_none for peer in facts.responding_nodes if peer.name in staying):
+    if not any(peer[MENTIONS].ceph_services.or_none for peer in cluster.responding_nodes if peer.name in staying):
         return
     commands = [
         f"ceph osd out $(ceph osd ls-tree {name})  # then wait for HEALTH_OK",
         f"for id in $(ceph osd ls-tree {name}); do ceph osd safe-to-destroy $id; done  # purge only the safe OSDs",
         f"ceph osd crush remove {name}",
     ]
-    if node_references.has_ceph_monitor(node_references.find_node_references(facts, name, staying), name):
+    if node_references.has_ceph_monitor(node_references.find_node_references(cluster, name, staying), name):
         commands.insert(0, f"ceph mon remove {name}  # then delete its section from /etc/pve/ceph.conf")
     message = f"Ceph may still have OSDs or a monitor registered on {node.name}"
     yield CEPH_MAY_NEED_NODE.finding(node.name, message, commands, node=staying[0])
 
 
 def _reference_findings(
-    facts: Cluster, node: ClusterNode, staying: Sequence[str], *, dead: bool, provable: bool
+    cluster: Cluster, node: ClusterNode, staying: Sequence[str], *, dead: bool, provable: bool
 ) -> Iterator[Finding]:
     """Yield the settings that refer to *node*, and the consequences of its former membership."""
-    lines = node_references.find_node_references(facts, node.pve_name, staying)
+    lines = node_references.find_node_references(cluster, node.pve_name, staying)
     jobs = node_references.jobs_replicating_to(lines, node.pve_name)
     if jobs and not dead:
         commands = tuple(TaskCall("replication.delete", job) for job in jobs)
         message = f"{node.name} is the target of {count(len(jobs), 'replication job')}"
-        fix: Fix = _DRAIN if provable and incoming_jobs(facts, node.name) else ()
-        fix = NODE_SEPARATED.fix if node.name in separated_nodes(facts) else fix
+        fix: Fix = _DRAIN if provable and incoming_jobs(cluster, node.name) else ()
+        fix = NODE_SEPARATED.fix if node.name in separated_nodes(cluster) else fix
         yield LEAVING_NODE_IS_REPLICA_TARGET.finding(node.name, message, commands, fix=fix, job=jobs[0])
     if not dead:
         lines = tuple(
             line for line in lines if line.file != node_references.REPLICATION_CFG or line.text.startswith("source ")
         )
-    other = facts.node(staying[0]).pve_name
+    other = cluster.node(staying[0]).pve_name
     settings = [
-        node_references.removal_advice(line, node.pve_name, other, facts.ha, dead=dead)
+        node_references.removal_advice(line, node.pve_name, other, cluster.ha, dead=dead)
         for line in lines
         if not node_references.is_ssh_key_of(line, node.pve_name)
     ]
     if settings:
         message = f"{node.name} is referenced by {count(len(settings), 'setting')} in /etc/pve"
         yield CONFIG_REFERS_TO_LEAVING_NODE.finding(node.name, message, settings, node=staying[0], name=node.pve_name)
-    if facts.standing_of(node.name) in (Standing.MEMBER, Standing.AWAY):
+    if cluster.standing_of(node.name) in (Standing.MEMBER, Standing.AWAY):
         message = f"after its removal, {node.name} must never boot on this network with its current installation"
         yield MUST_NOT_BOOT_AGAIN.finding(node.name, message)
     if (
-        not is_in_nodelist(facts, node.name)
-        and not facts.reported_on(node.name)
-        and removal.is_node_cleaned_up(facts, pve_name=node.pve_name, staying=staying).met
+        not is_in_nodelist(cluster, node.name)
+        and not cluster.reported_on(node.name)
+        and removal.is_node_cleaned_up(cluster, pve_name=node.pve_name, staying=staying).met
     ):
         message = f"{node.name} is not in the cluster and has no leftover files in /etc/pve"
         yield NODE_NOT_IN_CLUSTER.finding(node.name, message)
 
 
 def _offline_node_findings(
-    facts: Cluster, names: Sequence[str], staying: Sequence[str], *, dead: bool
+    cluster: Cluster, names: Sequence[str], staying: Sequence[str], *, dead: bool
 ) -> Iterator[Finding]:
     """Yield the findings for offline nodes, and for a temporary loss of quorum during the removal."""
     lowered_votes = removal.expected_votes_for_removal(
-        facts, names, with_qdevice=not removal.needs_shutdown(facts, names, dead=dead)
+        cluster, names, with_qdevice=not removal.needs_shutdown(cluster, names, dead=dead)
     )
-    proofs = {proof.node: proof for proof in facts.proofs}
-    for name in expected.offline_nodes(facts):
+    proofs = {proof.node: proof for proof in cluster.proofs}
+    for name in expected.offline_nodes(cluster):
         if name not in names and not lowered_votes:
             yield NODE_WOULD_MISS_CHANGE.finding(
                 name, f"{name} is offline and would not rejoin the cluster automatically after the nodelist changes"
             )
-        elif not removal.are_down_or_unconfigured(facts, names=(name,)).met and (dead or name not in names):
+        elif not removal.are_down_or_unconfigured(cluster, names=(name,)).met and (dead or name not in names):
             if name in proofs:
                 yield from proofs[name].findings
             else:
                 message = f"{name} is offline and has not been checked for signs of life"
                 yield OFFLINE_NODE_NOT_CHECKED.finding(name, message)
-    status = expected.main_quorum_status(facts)
+    status = expected.main_quorum_status(cluster)
     if (
         lowered_votes
         and not dead
         and status is not None
         and status.quorate
-        and not cluster_health.is_ha_disarmed(facts).met
+        and not cluster_health.is_ha_disarmed(cluster).met
     ):
-        for name in cluster_health.armed_nodes(removal.restrict_to_nodes(facts, staying)):
+        for name in cluster_health.armed_nodes(removal.restrict_to_nodes(cluster, staying)):
             message = f"{name} would temporarily lose quorum while its HA watchdog is armed"
             yield REMAINING_NODE_WOULD_SELF_FENCE.finding(name, message)

@@ -151,36 +151,36 @@ class ResetNode(Procedure[ResetPremise]):
         elif outcome.done:
             yield suggest(TaskCall("-H", self.node, "cluster.join"))
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the blockers of the reset, and the configuration that the node loses."""
-        yield from reset_checks.reset_findings(facts, self.node)
+        yield from reset_checks.reset_findings(cluster, self.node)
 
-    def premise(self, facts: Cluster) -> ResetPremise:
+    def premise(self, cluster: Cluster) -> ResetPremise:
         """Return the storages to disable on the node, and how to remove the node from the nodelist."""
         removal_premise = None
-        is_last = reset_checks.is_last_node(facts, self.node)
-        in_nodelist = is_in_nodelist(facts, self.node) and not is_last
-        cut_off = reset_checks.is_isolated_local_node(facts, self.node)
+        is_last = reset_checks.is_last_node(cluster, self.node)
+        in_nodelist = is_in_nodelist(cluster, self.node) and not is_last
+        cut_off = reset_checks.is_isolated_local_node(cluster, self.node)
         if in_nodelist and not cut_off:
             # No shutdown is needed: once it is standalone, the node can no longer act as a member.
-            removal_premise = replace(RemoveNode((self.node,)).premise(facts), is_member=False)
-        assigned = facts.reported_on(self.node) if removal_premise else {}
+            removal_premise = replace(RemoveNode((self.node,)).premise(cluster), is_member=False)
+        assigned = cluster.reported_on(self.node) if removal_premise else {}
         # A reinstalled node has none of these guests, so they do not leave with the node.
-        kept = {vmid for vmid, _ in guest_confs(facts.node(self.node))}
-        keeps_guests = self.node in separated_nodes(facts) or kept.issuperset(assigned)
+        kept = {vmid for vmid, _ in guest_confs(cluster.node(self.node))}
+        keeps_guests = self.node in separated_nodes(cluster) or kept.issuperset(assigned)
         return ResetPremise(
-            reset_checks.shared_storages(facts, self.node),
+            reset_checks.shared_storages(cluster, self.node),
             removal_premise,
-            reset_checks.deletable_guests(facts, self.node, self.accepted),
+            reset_checks.deletable_guests(cluster, self.node, self.accepted),
             isolated=in_nodelist and cut_off,
             departed_guests=tuple(sorted(assigned)) if keeps_guests else (),
-            onboot_off=() if is_last else kept_guests.unsafe_onboot_guests(facts, self.node),
+            onboot_off=() if is_last else kept_guests.unsafe_onboot_guests(cluster, self.node),
         )
 
-    def impact(self, premise: ResetPremise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: ResetPremise, cluster: Cluster) -> tuple[str, ...]:
         """Return what is deleted from the node, and which storages it stops using."""
         lines = [f"the cluster, HA and replication configuration is deleted from {self.node}"]
-        proven = reset_checks.guests_found_elsewhere(facts, self.node)
+        proven = reset_checks.guests_found_elsewhere(cluster, self.node)
         if only_copies := [vmid for vmid in premise.deletable_guests if vmid not in proven]:
             lines.append(f"guest configurations deleted with no known copy on another node: {listed(only_copies)}")
         if premise.departed_guests:

@@ -64,48 +64,50 @@ _ENABLE_STORAGE = (
 )
 
 
-def reset_findings(facts: Cluster, name: str) -> Iterator[Finding]:
+def reset_findings(cluster: Cluster, name: str) -> Iterator[Finding]:
     """Yield the findings for resetting the node called *name* in hosts.toml.
 
-    *facts* must include GUESTS, GUEST_CONFIGS, HA, PREFLIGHT and TASKS.
+    The facts must include GUESTS, GUEST_CONFIGS, HA, PREFLIGHT and TASKS.
     """
-    node = facts.node(name)
+    node = cluster.node(name)
     if not node.responded or not node[PREFLIGHT].files.is_read or not node.known_guests.is_read:
         unread = f"/etc/pve on {name}" if node.responded else name
         yield NODE_UNREAD.finding(name, f"{unread} could not be read")
         return
-    if is_member(facts, name):
-        yield STILL_A_MEMBER.finding(name, f"{name} is still a member of cluster {facts.cluster}")
+    if is_member(cluster, name):
+        yield STILL_A_MEMBER.finding(name, f"{name} is still a member of cluster {cluster.name}")
         return
-    if is_standalone(facts, node=name).met and facts.standing_of(name) is Standing.ALONE:
+    if is_standalone(cluster, node=name).met and cluster.standing_of(name) is Standing.ALONE:
         yield ALREADY_STANDALONE.finding(name, f"{name} is already standalone, with no leftover cluster configuration")
         return
-    released = watchdog_released(facts, node=name)
+    released = watchdog_released(cluster, node=name)
     if not released.met:
         yield ARMED_WITHOUT_QUORUM.finding(name, released.why)
-    yield from _last_config_findings(facts, node)
-    if not is_last_node(facts, name):
-        is_separated = name in separated_nodes(facts)
-        yield from _duplicate_guest_findings(facts, node, is_separated=is_separated)
-        if facts.standing_of(name) in (Standing.AWAY, Standing.HALF_JOINED) and not is_isolated_local_node(facts, name):
+    yield from _last_config_findings(cluster, node)
+    if not is_last_node(cluster, name):
+        is_separated = name in separated_nodes(cluster)
+        yield from _duplicate_guest_findings(cluster, node, is_separated=is_separated)
+        if cluster.standing_of(name) in (Standing.AWAY, Standing.HALF_JOINED) and not is_isolated_local_node(
+            cluster, name
+        ):
             yield STILL_IN_NODELIST.finding(
                 name,
-                f"{name} is still in the corosync nodelist of cluster {facts.cluster}",
+                f"{name} is still in the corosync nodelist of cluster {cluster.name}",
                 fix=_JOIN_AGAIN if is_separated else (),
             )
     files = node[PREFLIGHT].files.value.configured
     changed = [f"/etc/pve/{file} will be deleted" for file in DELETED_FILES if file in files]
-    changed += [f"storage {storage} will be disabled" for storage in shared_storages(facts, name)]
+    changed += [f"storage {storage} will be disabled" for storage in shared_storages(cluster, name)]
     if changed:
         message = f"the reset deletes or disables part of the configuration on {name}"
-        shared = shared_storages(facts, name)
+        shared = shared_storages(cluster, name)
         fix = _ENABLE_STORAGE if shared else ()
         yield RESET_CHANGES_CONFIG.finding(name, message, changed, fix=fix, storage=shared[:1])
 
 
-def _last_config_findings(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
+def _last_config_findings(cluster: Cluster, node: ClusterNode) -> Iterator[Finding]:
     """Yield a finding if the reset would delete guest configurations that were not found on any other node."""
-    proven = guests_found_elsewhere(facts, node.name)
+    proven = guests_found_elsewhere(cluster, node.name)
     lost = [guest for guest in _foreign_guests(node) if guest.vmid not in proven]
     if lost:
         evidence = [f"{guest.vmid} ({guest.type}), /etc/pve/nodes/{guest.node}" for guest in lost]
@@ -127,16 +129,16 @@ def _foreign_guests(node: ClusterNode) -> tuple[VmListEntry, ...]:
     return tuple(guest for guest in node.known_guests.or_else(()) if guest.node != node.pve_name)
 
 
-def guests_found_elsewhere(facts: Cluster, name: str) -> frozenset[int]:
+def guests_found_elsewhere(cluster: Cluster, name: str) -> frozenset[int]:
     """Return the guests of other nodes whose configuration was found both on the node *name* and in the cluster.
 
     A matching VMID is not sufficient, because the node may come from another cluster.
     """
-    node = facts.node(name)
+    node = cluster.node(name)
     own_confs, cluster_confs = guest_confs(node), dict[tuple[int, str], GuestConf | None]()
     # A separation can cost the members their quorum. Their files are still the cluster's, and the node's are stale.
-    members = online_nodes(facts) if name in separated_nodes(facts) else ()
-    for other in facts.responding_nodes:
+    members = online_nodes(cluster) if name in separated_nodes(cluster) else ()
+    for other in cluster.responding_nodes:
         if other.name != name and (is_node_quorate(other) or other.name in members) and not in_no_cluster(other):
             cluster_confs |= guest_confs(other)
     return frozenset(
@@ -148,14 +150,14 @@ def guests_found_elsewhere(facts: Cluster, name: str) -> frozenset[int]:
     )
 
 
-def deletable_guests(facts: Cluster, name: str, accepted: Collection[str]) -> tuple[int, ...]:
+def deletable_guests(cluster: Cluster, name: str, accepted: Collection[str]) -> tuple[int, ...]:
     """Return other nodes' guests whose configuration the reset may delete. *accepted* entries are ``CODE:SUBJECT``."""
     if f"{RESET_DELETES_LAST_CONFIGS}:{name}" in accepted:
-        return tuple(sorted({guest.vmid for guest in _foreign_guests(facts.node(name))}))
-    return tuple(sorted(guests_found_elsewhere(facts, name)))
+        return tuple(sorted({guest.vmid for guest in _foreign_guests(cluster.node(name))}))
+    return tuple(sorted(guests_found_elsewhere(cluster, name)))
 
 
-def _duplicate_guest_findings(facts: Cluster, node: ClusterNode, *, is_separated: bool) -> Iterator[Finding]:
+def _duplicate_guest_findings(cluster: Cluster, node: ClusterNode, *, is_separated: bool) -> Iterator[Finding]:
     """Yield findings for guests that both this node and the cluster could run."""
     no_guests = no_guest_running(node)
     if not no_guests.met:
@@ -164,53 +166,53 @@ def _duplicate_guest_findings(facts: Cluster, node: ClusterNode, *, is_separated
     own_guests = [str(vmid) for vmid in sorted(node.own_vmids.or_else(()))]
     if own_guests:
         message = f"{node.name} keeps guest configurations that the cluster may also have: {', '.join(own_guests)}"
-        evidence = [f"guest {vmid}: {where}" for vmid, where in other_instances(facts, node.name).items()]
+        evidence = [f"guest {vmid}: {where}" for vmid, where in other_instances(cluster, node.name).items()]
         yield RESET_KEEPS_GUESTS.finding(node.name, message, evidence, fix=_KEEP_GUESTS if is_separated else ())
 
 
-def is_last_node(facts: Cluster, name: str) -> bool:
+def is_last_node(cluster: Cluster, name: str) -> bool:
     """Return whether the node is alone in its nodelist, so that no other node can share its guests or storages."""
-    node = facts.node(name)
+    node = cluster.node(name)
     file = node.conf_cluster_file.or_none or node.conf_running_file.or_none
-    record = cluster_conf(facts)
+    record = cluster_conf(cluster)
     return file is not None and len(file.conf.nodes) == 1 and (record is None or len(record.conf.nodes) == 1)
 
 
-def shared_storages(facts: Cluster, name: str) -> tuple[str, ...]:
+def shared_storages(cluster: Cluster, name: str) -> tuple[str, ...]:
     """Return the node's enabled storages that the rest of the cluster may also use."""
-    preflight_facts = facts.node(name).get(PREFLIGHT)
+    preflight_facts = cluster.node(name).get(PREFLIGHT)
     storages = preflight_facts.storages.value if preflight_facts and preflight_facts.storages.or_none else ()
     return (
         ()
-        if is_last_node(facts, name)
+        if is_last_node(cluster, name)
         else tuple(storage.id for storage in storages if not is_local(storage) and not storage.disabled)
     )
 
 
-def is_member(facts: Cluster, name: str) -> bool:
+def is_member(cluster: Cluster, name: str) -> bool:
     """Return whether the node is a member of a cluster that also has other nodes."""
     return (
-        facts.standing_of(name) is Standing.MEMBER
-        and not is_last_node(facts, name)
-        and not is_isolated_local_node(facts, name)
+        cluster.standing_of(name) is Standing.MEMBER
+        and not is_last_node(cluster, name)
+        and not is_isolated_local_node(cluster, name)
     )
 
 
-def is_isolated_local_node(facts: Cluster, name: str) -> bool:
+def is_isolated_local_node(cluster: Cluster, name: str) -> bool:
     """Return whether pvefleet runs on the node, reaches no other node, and the node has neither quorum nor peers."""
-    if [(node.name, node.via) for node in facts.responding_nodes] != [(name, VIA_LOCAL)]:
+    if [(node.name, node.via) for node in cluster.responding_nodes] != [(name, VIA_LOCAL)]:
         return False
-    quorum = facts.node(name).quorum
+    quorum = cluster.node(name).quorum
     if not quorum.is_read:
         return quorum.kind is ProblemKind.FAILED
     return not quorum.value.quorate and len(quorum.value.members) == 1
 
 
-def is_safe_to_reset(facts: Cluster, *, node: str) -> Verdict:
+def is_safe_to_reset(cluster: Cluster, *, node: str) -> Verdict:
     """Check that no node sees *node* as a member, and that it runs no guest that the cluster could also run."""
-    if is_member(facts, node):
-        return unmet(f"{node} is still a member of cluster {facts.cluster}")
-    return MET if is_last_node(facts, node) else no_guest_running(facts.node(node))
+    if is_member(cluster, node):
+        return unmet(f"{node} is still a member of cluster {cluster.name}")
+    return MET if is_last_node(cluster, node) else no_guest_running(cluster.node(node))
 
 
 def no_guest_running(node: ClusterNode) -> Verdict:
@@ -222,9 +224,9 @@ def no_guest_running(node: ClusterNode) -> Verdict:
     return unmet(f"guests are running on {node.name}: {', '.join(map(str, vmids))}") if vmids else MET
 
 
-def watchdog_released(facts: Cluster, *, node: str) -> Verdict:
+def watchdog_released(cluster: Cluster, *, node: str) -> Verdict:
     """Check that the LRM can be stopped. With an armed watchdog and no quorum, stopping it would fence the node."""
-    node_facts = facts.node(node)
+    node_facts = cluster.node(node)
     watchdog = node_facts.watchdog.or_none
     if watchdog is None:
         return unmet(f"could not determine whether the HA watchdog of {node} is armed")
@@ -238,9 +240,9 @@ def watchdog_released(facts: Cluster, *, node: str) -> Verdict:
     return unmet(f"the HA watchdog of {node} is armed, and {reason}")
 
 
-def is_standalone(facts: Cluster, *, node: str) -> Verdict:
+def is_standalone(cluster: Cluster, *, node: str) -> Verdict:
     """Check that *node* is in no cluster, has no leftovers that would block a join, and has a writable /etc/pve."""
-    node_facts = facts.node(node)
+    node_facts = cluster.node(node)
     if not node_facts.responded or not node_facts.has(PREFLIGHT):
         return unmet(f"{node} could not be read: {node_facts.error.message if node_facts.error else 'no response'}")
     for label, file in (
@@ -260,14 +262,14 @@ def is_standalone(facts: Cluster, *, node: str) -> Verdict:
     return MET if state is not None and state.writable else unmet(f"/etc/pve on {node} is not writable")
 
 
-def reset_has_finished(facts: Cluster, *, node: str, storages: Collection[str]) -> Verdict:
+def reset_has_finished(cluster: Cluster, *, node: str, storages: Collection[str]) -> Verdict:
     """Check that the reset task has finished, that *storages* are disabled, and that a new SSH login succeeds."""
-    task = task_on(facts, node=node, task=RESET_TASK)
+    task = task_on(cluster, node=node, task=RESET_TASK)
     if task is not None and task.failure:
         return failed_permanently(f"{node}: {task.failure}", undone=task.exit == REFUSED)
     if task is not None and task.running:
         return unmet(f"{node}: {task.last_line or 'the reset is running, no output yet'}")
-    enabled = sorted(set(shared_storages(facts, node)) & set(storages))
+    enabled = sorted(set(shared_storages(cluster, node)) & set(storages))
     if enabled:
         return unmet(f"shared storage {enabled[0]} is still enabled on {node}")
-    return login_works(facts, node=node)
+    return login_works(cluster, node=node)

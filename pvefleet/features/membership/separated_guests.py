@@ -25,11 +25,11 @@ def guest_confs(node: ClusterNode) -> dict[tuple[int, str], GuestConf | None]:
     return {(file.vmid, file.type): file.conf for file in files.files} if files else {}
 
 
-def rejoin_steps(facts: Cluster, node: ClusterNode) -> Iterator[NextStep]:
+def rejoin_steps(cluster: Cluster, node: ClusterNode) -> Iterator[NextStep]:
     """Yield how to clear the guest configurations from *node*, because ``pvecm add`` refuses a node that has any."""
     guests = node.known_guests.or_else(())
-    assigned, own_confs = facts.reported_on(node.name).items(), guest_confs(node)
-    members = (member for member in facts.responding_nodes if member.name not in facts.outside_hosts)
+    assigned, own_confs = cluster.reported_on(node.name).items(), guest_confs(node)
+    members = (member for member in cluster.responding_nodes if member.name not in cluster.outside_hosts)
     cluster_confs = {key: conf for member in members for key, conf in guest_confs(member).items()}
     unassigned, to_compare = [], []
     for key in sorted((guest.vmid, guest.type) for guest in guests if guest.node == node.pve_name):

@@ -232,7 +232,7 @@ class Destination:
 
 
 def destination(
-    facts: Cluster,
+    cluster: Cluster,
     to: str,
     mode: MigrationMode,
     *,
@@ -240,19 +240,19 @@ def destination(
     storage_map: StorageMap = SAME_STORAGES,
 ) -> Destination:
     """Return the node *to* as a migration target."""
-    view = quorate_view(facts)
-    jobs_by_target, replicated = _jobs(facts)
+    view = quorate_view(cluster)
+    jobs_by_target, replicated = _jobs(cluster)
     return Destination(
-        facts=facts,
+        facts=cluster,
         to=to,
         mode=mode,
-        storages=facts.storages_for_change.or_none,
-        ha=facts.ha,
-        place=next((target_node(facts, to) for node in facts.responding_nodes if node.name == to), None),
-        pools={node.name: pool_of(facts, node.name) for node in facts.responding_nodes},
+        storages=cluster.storages_for_change.or_none,
+        ha=cluster.ha,
+        place=next((target_node(cluster, to) for node in cluster.responding_nodes if node.name == to), None),
+        pools={node.name: pool_of(cluster, node.name) for node in cluster.responding_nodes},
         view=view,
         jobs=jobs_by_target.get(to, {}),
-        free=facts.node(to).free_space.or_else({}),
+        free=cluster.node(to).free_space.or_else({}),
         replicated=replicated,
         accepted=accepted,
         storage_map=storage_map,
@@ -260,9 +260,9 @@ def destination(
 
 
 @cached_per_facts
-def _jobs(facts: Cluster) -> tuple[Mapping[str, Mapping[int, ReplicationJob]], frozenset[int]]:
+def _jobs(cluster: Cluster) -> tuple[Mapping[str, Mapping[int, ReplicationJob]], frozenset[int]]:
     """Return the replication jobs by target node and guest ID, and the guests that have a job."""
-    view = quorate_view(facts)
+    view = quorate_view(cluster)
     if view is None:
         return {}, frozenset()
     by_target: dict[str, dict[int, ReplicationJob]] = defaultdict(dict)

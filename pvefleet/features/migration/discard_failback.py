@@ -44,24 +44,29 @@ class DiscardFailback(Procedure[Premise]):
     def summary(self) -> str:
         return f"discard the failback to {self.to}"
 
-    def premise(self, facts: Cluster) -> Premise:
-        inventory, status = facts.guest_inventory, suggest(TaskCall("cluster.status"))
-        if not owed.recorded_starts(facts).is_read or not inventory.known:
+    def premise(self, cluster: Cluster) -> Premise:
+        inventory, status = cluster.guest_inventory, suggest(TaskCall("cluster.status"))
+        if not owed.recorded_starts(cluster).is_read or not inventory.known:
             raise Refused("no node returned the guests with their recorded failovers", hint=status)
-        homes, chosen = owed.owed_failbacks(facts), select(parse(self.guests), selector_scope(facts, inventory)).vmids
+        homes, chosen = (
+            owed.owed_failbacks(cluster),
+            select(parse(self.guests), selector_scope(cluster, inventory)).vmids,
+        )
         vmids = tuple(sorted(vmid for vmid in chosen if homes.get(vmid) == self.to))
         if not vmids:
             raise NothingToDo(f"no failover from {self.to} is recorded for the selected guests")
-        node = next((node.name for node in facts.quorate_nodes if is_pmxcfs_writable(facts, node=node.name).met), "")
+        node = next(
+            (node.name for node in cluster.quorate_nodes if is_pmxcfs_writable(cluster, node=node.name).met), ""
+        )
         if not node:
             raise Refused("/etc/pve is not writable on any node", hint=status)
         return Premise(node, vmids)
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         lines = [f"not moved back, and no longer reported: {format_vmids(premise.vmids)}"]
-        if stopped := [vmid for vmid in premise.vmids if vmid in owed.owed_starts(facts).or_else(())]:
+        if stopped := [vmid for vmid in premise.vmids if vmid in owed.owed_starts(cluster).or_else(())]:
             lines.append(f"the pending start is discarded too: {format_vmids(stopped)}")
-        if restored := [vmid for vmid in premise.vmids if owed.left_volumes(facts, vmid, self.to)]:
+        if restored := [vmid for vmid in premise.vmids if owed.left_volumes(cluster, vmid, self.to)]:
             lines.append(f"guest.salvage no longer finds the old disks on {self.to}: {format_vmids(restored)}")
         return tuple(lines)
 

@@ -28,9 +28,9 @@ _MAX_REMEDIES = 12
 _MAX_GUESTS = 100
 
 
-def remedies(facts: Cluster, blocked: Mapping[int, Mapping[str, Fit]]) -> Iterator[NextStep]:
+def remedies(cluster: Cluster, blocked: Mapping[int, Mapping[str, Fit]]) -> Iterator[NextStep]:
     """Yield the remedies for the guests of *blocked*, which holds whether each guest fits each other node."""
-    guests = facts.guests_by_vmid
+    guests = cluster.guests_by_vmid
     labels: dict[Fix, list[str]] = defaultdict(list)
     omitted = []
     for number, (vmid, fits) in enumerate(sorted(blocked.items())):
@@ -44,7 +44,7 @@ def remedies(facts: Cluster, blocked: Mapping[int, Mapping[str, Fit]]) -> Iterat
             )
             labels[remedy].append(f"guest {vmid}")
         else:
-            for remedy in dict.fromkeys(_guest_remedies(facts, guest, fits)):
+            for remedy in dict.fromkeys(_guest_remedies(cluster, guest, fits)):
                 labels[remedy].append(f"{TYPE_LABELS[guest.type]} {vmid}")
     for remedy, names in labels.items():
         yield from with_values(remedy, guests=listed(names))
@@ -52,42 +52,42 @@ def remedies(facts: Cluster, blocked: Mapping[int, Mapping[str, Fit]]) -> Iterat
         yield remark(f"The plan shows the blockers of {format_vmids(omitted)}")
 
 
-def obstacle_fix(facts: Cluster, guest: Guest, target: str, fit: Fit) -> Fix:
+def obstacle_fix(cluster: Cluster, guest: Guest, target: str, fit: Fit) -> Fix:
     """Return a finding's fix for the obstacles of a migration to *target*; empty unless each has a known remedy."""
-    found = [remedy for obstacle in fit.obstacles for remedy in obstacle_remedies(facts, guest, target, obstacle)]
+    found = [remedy for obstacle in fit.obstacles for remedy in obstacle_remedies(cluster, guest, target, obstacle)]
     steps = () if UNSPECIFIC in found else tuple(step for remedy in dict.fromkeys(found) for step in remedy)
     return with_values(steps, guests=f"{TYPE_LABELS[guest.type]} {guest.vmid}")
 
 
-def migration_hint(facts: Cluster, vmid: int, target: str, storage_map: StorageMap = SAME_STORAGES) -> Fix:
+def migration_hint(cluster: Cluster, vmid: int, target: str, storage_map: StorageMap = SAME_STORAGES) -> Fix:
     """Return the hint for a refused migration to *target*, which may be empty for any node."""
-    guest = facts.guests_by_vmid.get(vmid)
+    guest = cluster.guests_by_vmid.get(vmid)
     fix: Fix = ()
     if guest and target:
-        fix = write_problem_fix(facts, target)
-        fix = fix or obstacle_fix(facts, guest, target, can_migrate(facts, guest, target, storage_map=storage_map))
-        fix = fix or next((found.fix for found in migration_obstacles(facts, guest, target, storage_map)), ())
+        fix = write_problem_fix(cluster, target)
+        fix = fix or obstacle_fix(cluster, guest, target, can_migrate(cluster, guest, target, storage_map=storage_map))
+        fix = fix or next((found.fix for found in migration_obstacles(cluster, guest, target, storage_map)), ())
     elif guest:
-        fix = next((found.fix for found in volume_obstacles(facts, guest)), ())
+        fix = next((found.fix for found in volume_obstacles(cluster, guest)), ())
     return tuple(step.map(with_program_name) for step in fix) or run_next(TaskCall("guest.list"))
 
 
-def _guest_remedies(facts: Cluster, guest: Guest, fits: Mapping[str, Fit]) -> Iterator[Fix]:
+def _guest_remedies(cluster: Cluster, guest: Guest, fits: Mapping[str, Fit]) -> Iterator[Fix]:
     """Yield a remedy for each obstacle on the node that has the fewest."""
-    service = facts.ha.services.get(sid_of(guest))
+    service = cluster.ha.services.get(sid_of(guest))
     if service is not None and service.state == "error":
         yield (pvefleet_step("Recover {guests} from the HA error state", TaskCall("ha.recover", guest.vmid)),)
     elif fits and all(fit.obstacles for fit in fits.values()):
         target = min(fits, key=lambda node: len(fits[node].obstacles))
         for obstacle in fits[target].obstacles:
-            yield from obstacle_remedies(facts, guest, target, obstacle)
-    elif service is not None and not resource_accepts_commands(facts, sid=sid_of(guest)).met:
+            yield from obstacle_remedies(cluster, guest, target, obstacle)
+    elif service is not None and not resource_accepts_commands(cluster, sid=sid_of(guest)).met:
         yield (
             manual_step("Wait until HA has finished starting, stopping or moving {guests}"),
             pvefleet_step("Show its state", TaskCall("ha.status")),
         )
     elif service is not None and fits:
-        yield _placement_remedy(facts, guest, fits)
+        yield _placement_remedy(cluster, guest, fits)
     elif fits or service is not None:
         yield UNSPECIFIC
     else:
@@ -97,14 +97,14 @@ def _guest_remedies(facts: Cluster, guest: Guest, fits: Mapping[str, Fit]) -> It
         )
 
 
-def _placement_remedy(facts: Cluster, guest: Guest, fits: Mapping[str, Fit]) -> Fix:
+def _placement_remedy(cluster: Cluster, guest: Guest, fits: Mapping[str, Fit]) -> Fix:
     """Return the remedy for an HA guest that fits another node, although HA would not move it there."""
     for node, fit in fits.items():
-        if fit.may_try and not MoveRequest(MIGRATE, sid_of(guest), node).rejection_reason(facts, {}):
+        if fit.may_try and not MoveRequest(MIGRATE, sid_of(guest), node).rejection_reason(cluster, {}):
             return (
                 pvefleet_step("Move {guests} to a node that can take it", TaskCall("ha.migrate", guest.vmid, node)),
             )
-    unfit = [node for node in fits if not can_recover(facts, guest, node).may_try]
+    unfit = [node for node in fits if not can_recover(cluster, guest, node).may_try]
     risk = f", although HA could not recover the guest on {listed(unfit)}" if unfit else ""
     return (
         pvefleet_step(f"Allow another node in the HA rule or group that holds {{guests}}{risk}", TaskCall("ha.status")),

@@ -55,16 +55,16 @@ class _MoveGuest(Procedure[Premise]):
     def _order(self) -> MoveRequest:
         return MoveRequest(self.verb, self.guest, self.node)
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield HA's own objections, and the obstacles that HA does not check: disks, devices and capacity."""
-        yield from self._order.findings(facts)
-        target, movers = destination(facts, self.node, MigrationMode.MIGRATE), self._order.moving_sids(facts)
-        guests = [guest for guest in facts.guests if sid_of(guest) in movers and guest.node != self.node]
-        yield from transfer_findings(facts, ((guest.node, self.node) for guest in guests))
-        yield from migration_doubts(facts, {guest.vmid: self.node for guest in guests})
+        yield from self._order.findings(cluster)
+        target, movers = destination(cluster, self.node, MigrationMode.MIGRATE), self._order.moving_sids(cluster)
+        guests = [guest for guest in cluster.guests if sid_of(guest) in movers and guest.node != self.node]
+        yield from transfer_findings(cluster, ((guest.node, self.node) for guest in guests))
+        yield from migration_doubts(cluster, {guest.vmid: self.node for guest in guests})
         running = (guest for guest in guests if guest.state is GuestState.RUNNING)
         restarted = {guest.vmid for guest in running if guest.type == "lxc" or self.verb != MIGRATE}
-        yield from guest_stop_findings(facts, restarted)
+        yield from guest_stop_findings(cluster, restarted)
         for guest in guests:
             fit = target.fit(guest, by_ha=True, live=self.verb == MIGRATE)
             if fit.may_try:
@@ -72,7 +72,7 @@ class _MoveGuest(Procedure[Premise]):
             if not fit.why:
                 continue
             fix: Fix = _RELOCATE_FIX if fit.obstacles and not target.fit(guest, by_ha=True, live=False).why else ()
-            fix = fix or obstacle_fix(facts, guest, self.node, fit)
+            fix = fix or obstacle_fix(cluster, guest, self.node, fit)
             verdict = "cannot be moved" if fit.obstacles else "may fail to move"
             message, names = (
                 f"{sid_of(guest)} {verdict} to {self.node}: {fit.why}",
@@ -80,13 +80,13 @@ class _MoveGuest(Procedure[Premise]):
             )
             yield MIGRATION_WOULD_FAIL.finding(sid_of(guest), message, (), fix=fix, guest=self.guest, **names)
 
-    def premise(self, facts: Cluster) -> Premise:
-        return self._order.premise(facts)
+    def premise(self, cluster: Cluster) -> Premise:
+        return self._order.premise(cluster)
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         """Return the downtime of the guest and of the guests that HA keeps with it."""
         guests = premise.promises(self.node)
-        copies = estimate_promised(facts, guests, live=self.verb == MIGRATE)
+        copies = estimate_promised(cluster, guests, live=self.verb == MIGRATE)
         running = [guest for guest in guests if guest.running]
         if running and self.verb == RELOCATE:
             lines = restart_impact("down until restarted on the target", running, copies)

@@ -172,27 +172,27 @@ class _MigrationProcedure(Procedure[Premise]):
         """Return the summary with the guest's name, or with the number of guests."""
         return self.action.format(guests=named(_guest_labels(premise), "guest"), to=self.to or "other nodes")
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        plan = self._plan(facts)
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        plan = self._plan(cluster)
         yield from plan.findings
         for guest in plan.migrations:
             if guest.job:
-                yield from deletion_notes(facts, job_place(guest))
-            yield from _hung_task_findings(facts, guest)
+                yield from deletion_notes(cluster, job_place(guest))
+            yield from _hung_task_findings(cluster, guest)
         places = ((guest.target, guest.vmid) for guest in plan.migrations if not guest.ha)
-        yield from migration_doubts(facts, {guest.vmid: guest.target for guest in plan.migrations})
+        yield from migration_doubts(cluster, {guest.vmid: guest.target for guest in plan.migrations})
         restarted = {guest.vmid for guest in plan.migrations if guest.running and guest.type == "lxc"}
-        yield from guest_stop_findings(facts, restarted)
-        yield from stale_import_findings(facts, places)
-        yield from unread_import_findings(facts, {recovery.guest.target for recovery in plan.from_replicas})
-        yield from transfer_findings(facts, ((guest.source, guest.target) for guest in plan.migrations))
-        yield from dict.fromkeys(finding for order in _orders(plan) for finding in order.findings(facts))
+        yield from guest_stop_findings(cluster, restarted)
+        yield from stale_import_findings(cluster, places)
+        yield from unread_import_findings(cluster, {recovery.guest.target for recovery in plan.from_replicas})
+        yield from transfer_findings(cluster, ((guest.source, guest.target) for guest in plan.migrations))
+        yield from dict.fromkeys(finding for order in _orders(plan) for finding in order.findings(cluster))
 
-    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:  # noqa: ARG002
-        plan, now = self._plan(facts), facts.replication.clock
+    def plan_details(self, premise: Premise | None, cluster: Cluster) -> Details:  # noqa: ARG002
+        plan, now = self._plan(cluster), cluster.replication.clock
         return Details(
             guests=(
-                *(_with_unread_version(facts, guest, self._row(guest)) for guest in plan.migrations),
+                *(_with_unread_version(cluster, guest, self._row(guest)) for guest in plan.migrations),
                 *(
                     replace(recovery_row(recovery), copy_age=int(now - (recovery.guest.moment or 0)))
                     for recovery in plan.from_replicas
@@ -211,36 +211,36 @@ class _MigrationProcedure(Procedure[Premise]):
         vmids = _replica_ids(premise)
         return Confirmation(f"recover {vmids} from replica")
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         """Return the downtime of the guests, and the data that is lost or overwritten."""
         migrations = (*premise.trips, *premise.spread)
         targets, orders = {guest.ha: guest.target for guest in migrations}, (*premise.orders, *premise.spread_orders)
         along = [promise for order in orders for promise in order.promises(targets[order.sid])]
-        copies = estimate_promised(facts, along) | {guest.vmid: guest.estimate for guest in migrations}
+        copies = estimate_promised(cluster, along) | {guest.vmid: guest.estimate for guest in migrations}
         lines = migration_impact((*migrations, *along), copies)
         if not any(guest.running for guests in (migrations, along) for guest in guests):
             lines = (*impact_line("no downtime (already stopped)", migrations), *lines)
         if replicas := [replica.guest for replica in premise.from_copies]:
-            now = int(facts.replication.clock)
+            now = int(cluster.replication.clock)
             lines += (*impact_line("recovered from a replica", replicas), worst_loss(replicas, now))
         replicated = (guest for guest in migrations if guest.job)
         discarded = (guest for guest in replicated if f"{UNREPLICATED_DATA}:{guest.vmid}" in self.accepted)
         return lines + impact_line(f"unreplicated data on {self.to} is overwritten", discarded)
 
-    def premise(self, facts: Cluster) -> Premise:
-        plan = self._plan(facts)
+    def premise(self, cluster: Cluster) -> Premise:
+        plan = self._plan(cluster)
         plan.require_complete()
         where = self.to or "another node"
         if not plan.migrations and not plan.from_replicas:
             if plan.staying:
-                hint = migration_hint(facts, plan.staying[0].vmid, self.to, self.storage_map)
+                hint = migration_hint(cluster, plan.staying[0].vmid, self.to, self.storage_map)
                 raise Refused(f"none of the selected guests can be migrated to {where}", hint=hint)
             raise NothingToDo(self.nothing_to_move.format(to=self.to))
-        pve_names = facts.names.cluster_names
+        pve_names = cluster.names.cluster_names
         names = {recovery.source: pve_names[recovery.source] for recovery in plan.from_replicas}
         orders: dict[str, move_request.Premise] = {}
         moved_along: set[str] = set()
-        for order in (request.premise(facts) for request in _orders(plan)):
+        for order in (request.premise(cluster) for request in _orders(plan)):
             # One request moves all guests that a rule keeps together.
             if order.sid not in moved_along:
                 orders[order.sid] = order
@@ -318,8 +318,8 @@ class _MigrationProcedure(Procedure[Premise]):
                 text += ", add their previous --target-storage to" if self.storage_map.pairs else ""
                 yield pvefleet_step(text, TaskCall("guest.migrate", vmids, source))
 
-    def _plan(self, facts: Cluster) -> MigrationPlan:
-        return migration_plan(facts, self.guests, self.to, self.mode, self.accepted)
+    def _plan(self, cluster: Cluster) -> MigrationPlan:
+        return migration_plan(cluster, self.guests, self.to, self.mode, self.accepted)
 
     def _row(self, guest: Migration) -> GuestMove:
         """Return the row for a migrated guest. Switchover and failback show the data loss, and not the method."""
@@ -417,8 +417,8 @@ class _MigrationProcedure(Procedure[Premise]):
         )
 
 
-def _hung_task_findings(facts: Cluster, guest: Migration) -> Iterator[Finding]:
-    for task in power_tasks.power_tasks(facts, guest.source, guest.vmid)[:1]:
+def _hung_task_findings(cluster: Cluster, guest: Migration) -> Iterator[Finding]:
+    for task in power_tasks.power_tasks(cluster, guest.source, guest.vmid)[:1]:
         if (task.age or 0) >= _HUNG_TASK_SECONDS:
             message = f"cannot migrate {TYPE_LABELS[guest.type]} {guest.vmid}: {task.description}"
             yield GUEST_IS_LOCKED.finding(str(guest.vmid), message, fix=task.fix)
@@ -435,9 +435,9 @@ def _orders(plan: MigrationPlan) -> tuple[MoveRequest, ...]:
     return tuple(MoveRequest(MIGRATE, migration.ha, migration.target) for migration in plan.migrations if migration.ha)
 
 
-def _with_unread_version(facts: Cluster, guest: Migration, row: GuestMove) -> GuestMove:
+def _with_unread_version(cluster: Cluster, guest: Migration, row: GuestMove) -> GuestMove:
     """Return *row* with a note if an unread version keeps the VM's connection states from being migrated."""
-    unread = [node for node in (guest.source, guest.target) if not release_of(facts, node)]
+    unread = [node for node in (guest.source, guest.target) if not release_of(cluster, node)]
     if not (unread and guest.type == "qemu" and guest.running and not guest.ha):
         return row
     note = f"the version of {unread[0]} could not be read, so the firewall's connection states are not migrated"
@@ -456,9 +456,9 @@ class Migrate(_MigrationProcedure):
     nothing_to_move: ClassVar[str] = "all selected guests are already on the target node"
     action: ClassVar[str] = "migrate {guests} to {to}"
 
-    def _plan(self, facts: Cluster) -> MigrationPlan:
+    def _plan(self, cluster: Cluster) -> MigrationPlan:
         return migration_plan(
-            facts, self.guests, self.to, self.mode, self.accepted, with_ha=True, storage_map=self.storage_map
+            cluster, self.guests, self.to, self.mode, self.accepted, with_ha=True, storage_map=self.storage_map
         )
 
     def _row(self, guest: Migration) -> GuestMove:
@@ -490,14 +490,14 @@ class Failback(_MigrationProcedure):
     )
     action: ClassVar[str] = "fail back {guests} to {to}"
 
-    def premise(self, facts: Cluster) -> Premise:
-        premise = _MigrationProcedure.premise(self, facts)
+    def premise(self, cluster: Cluster) -> Premise:
+        premise = _MigrationProcedure.premise(self, cluster)
         # The record of a guest that is still owed a start remains until that start.
-        recorded = owed.owed_failbacks(facts).keys() - owed.owed_starts(facts).or_else({}).keys()
+        recorded = owed.owed_failbacks(cluster).keys() - owed.owed_starts(cluster).or_else({}).keys()
         return replace(premise, recorded=tuple(guest.vmid for guest in premise.trips if guest.vmid in recorded))
 
-    def _plan(self, facts: Cluster) -> MigrationPlan:
-        return migration_plan(facts, self.guests, self.to, self.mode, self.accepted, with_ha=True)
+    def _plan(self, cluster: Cluster) -> MigrationPlan:
+        return migration_plan(cluster, self.guests, self.to, self.mode, self.accepted, with_ha=True)
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         """Continue the rescue. Without a recorded failover, a guest whose job has run must be named from now on."""

@@ -70,7 +70,7 @@ class MigrationPlan:
 
 @cached_per_facts
 def migration_plan(
-    facts: Cluster,
+    cluster: Cluster,
     selector: str,
     to: str,
     mode: MigrationMode,
@@ -82,20 +82,20 @@ def migration_plan(
     """Plan the migration to the node *to*, or to any other node if it is empty. Guests already on *to* are skipped.
 
     Args:
-        facts: must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS and ROOM.
+        cluster: must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS and ROOM.
         accepted: the accepted risks, each as ``CODE:SUBJECT``.
         with_ha: HA may be asked to move HA guests.
     """
-    inventory = facts.guest_inventory
+    inventory = cluster.guest_inventory
     if not inventory.known:
         raise Refused("the guest list could not be read on any node")
-    chosen = frozenset(select(parse(selector), selector_scope(facts, inventory)).vmids)
+    chosen = frozenset(select(parse(selector), selector_scope(cluster, inventory)).vmids)
     is_failback = mode is MigrationMode.FAILBACK
-    names = (to,) if to else eligible_target_nodes(facts)
-    nodes = [destination(facts, name, mode, accepted=accepted, storage_map=storage_map) for name in names]
+    names = (to,) if to else eligible_target_nodes(cluster)
+    nodes = [destination(cluster, name, mode, accepted=accepted, storage_map=storage_map) for name in names]
     if is_failback and selector == ALL_GUESTS:
         disabled = (vmid for vmid, job in nodes[0].jobs.items() if job.disabled)
-        chosen &= {*disabled, *(guest.vmid for guest in moved_guests(facts, to))}
+        chosen &= {*disabled, *(guest.vmid for guest in moved_guests(cluster, to))}
     migrations: list[Migration] = []
     ha_targets: dict[str, str] = {}
     staying: list[NotMoved] = []
@@ -104,17 +104,17 @@ def migration_plan(
     doubts: dict[int, tuple[Doubt, ...]] = {}
     named, responding = (
         frozenset(term.strip() for term in selector.split(",")),
-        {node.name for node in facts.responding_nodes},
+        {node.name for node in cluster.responding_nodes},
     )
     for guest in largest_first(
         candidate for candidate in inventory.guests if candidate.vmid in chosen and candidate.node != to
     ):
-        ha_accepts = first_unmet((crm_accepts_commands, partial(resource_accepts_commands, sid=sid_of(guest))), facts)
+        ha_accepts = first_unmet((crm_accepts_commands, partial(resource_accepts_commands, sid=sid_of(guest))), cluster)
         by_ha = with_ha and ha_accepts.met
-        if with_ha and not by_ha and _is_managed_by_ha(facts, guest):
+        if with_ha and not by_ha and _is_managed_by_ha(cluster, guest):
             settled = Placement(f"HA cannot migrate the guest: {ha_accepts.why}; check HA: {PROGRAM} ha.status")
         elif by_ha and (is_failback or not to):
-            settled = _place_by_ha_rules(facts, guest, nodes, ha_targets)
+            settled = _place_by_ha_rules(cluster, guest, nodes, ha_targets)
         else:
             settled = place_guest(guest, nodes, by_ha=by_ha)
         if isinstance(settled.result, str):
@@ -156,8 +156,8 @@ class Placement:
     doubts: tuple[Doubt, ...] = ()
 
 
-def _is_managed_by_ha(facts: Cluster, guest: Guest) -> bool:
-    ha = facts.ha
+def _is_managed_by_ha(cluster: Cluster, guest: Guest) -> bool:
+    ha = cluster.ha
     return ha.resources.is_read and bool(why_left_to_ha(guest, ha)[0])
 
 
@@ -175,11 +175,11 @@ def open_doubts(fits: Iterable[Fit]) -> tuple[Doubt, ...]:
 
 
 def _place_by_ha_rules(
-    facts: Cluster, guest: Guest, nodes: Iterable[Destination], planned: Mapping[str, str]
+    cluster: Cluster, guest: Guest, nodes: Iterable[Destination], planned: Mapping[str, str]
 ) -> Placement:
     """Place an HA guest on a node that its rules allow, given the *planned* target of other HA resources."""
     others = [node for node in nodes if node.to != guest.node]
-    objections = [MoveRequest(MIGRATE, sid_of(guest), node.to).rejection_reason(facts, planned) for node in others]
+    objections = [MoveRequest(MIGRATE, sid_of(guest), node.to).rejection_reason(cluster, planned) for node in others]
     allowed = [node for node, why in zip(others, objections, strict=True) if not why]
     return Placement(objections[0]) if others and not allowed else place_guest(guest, allowed, by_ha=True)
 

@@ -25,24 +25,24 @@ from pvefleet.model.runs import detached_tasks as detached
 from pvefleet.model.verdict import Check, CheckWrapper, Verdict, first_unmet
 
 
-def migration_succeeded(facts: Cluster, *, guest: Migration, task: str) -> Verdict:
+def migration_succeeded(cluster: Cluster, *, guest: Migration, task: str) -> Verdict:
     """Check that the migration task succeeded. A lock timeout may be retried if it left the guest as it was.
 
     The replication scheduler can take the guest's lock between the gate and the start of the queued task.
     """
-    verdict = detached.queued_task_succeeded(facts, node=guest.source, task=task)
-    if verdict.met and gates.still_owns(facts, node=guest.source, vmids=(guest.vmid,)).met:
+    verdict = detached.queued_task_succeeded(cluster, node=guest.source, task=task)
+    if verdict.met and gates.still_owns(cluster, node=guest.source, vmids=(guest.vmid,)).met:
         # No task will move the guest: the task was never queued, or an operator has moved the guest back since.
         why = f"guest {guest.vmid} is on {guest.source}, and its migration is not running"
         return Verdict(False, why, final=True, transient=True, needs_second_poll=True)
-    found = detached.task_on(facts, node=guest.source, task=task)
+    found = detached.task_on(cluster, node=guest.source, task=task)
     if found is None or not guest_marks.is_lock_timeout(found.failure):
         return verdict
     as_before = (
         partial(guest_marks.is_unlocked, node=guest.source, vmid=guest.vmid),
         partial(guest_state.guests_as_promised, promises=(replace(promise_of(guest), node=guest.source),)),
     )
-    return replace(verdict, transient=first_unmet(as_before, facts).met, needs_second_poll=True)
+    return replace(verdict, transient=first_unmet(as_before, cluster).met, needs_second_poll=True)
 
 
 def job_place(guest: Migration) -> JobPlace:

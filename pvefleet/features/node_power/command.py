@@ -72,23 +72,23 @@ class _CheckedPlan:
 def _check_return(
     fleet: Fleet, entry: NodeEntry, status: PowerReport, accepts: Sequence[Accept], outcome: PowerOutcome
 ) -> _CheckedPlan:
-    facts = fleet.facts(*power_on_checks.READS)
+    cluster = fleet.facts(*power_on_checks.READS)
     findings = (
         *status.findings,
-        *power_on_checks.power_on_findings(facts, entry, journal_copies.read_runs(run_context_for(fleet))),
+        *power_on_checks.power_on_findings(cluster, entry, journal_copies.read_runs(run_context_for(fleet))),
     )
     acceptance = assess_risks(findings, accepts, always=power_on_checks.BLOCKING_CODES)
     require_valid_accepts(acceptance)
     report = replace(
         status,
         outcome=outcome,
-        guests=rules.guests_of(facts, entry),
+        guests=rules.guests_of(cluster, entry),
         confirmation=entry.name,
         findings=findings,
         refusals=tuple(f"{finding.code}:{finding.subject}" for finding in acceptance.blocking),
         accepted=acceptance.accepted,
     )
-    return _CheckedPlan(report, facts)
+    return _CheckedPlan(report, cluster)
 
 
 def _cycle(
@@ -128,12 +128,12 @@ def _confirm_power_on(fleet: Fleet, entry: NodeEntry, confirm: str) -> None:
 
 
 def _power_on(fleet: Fleet, entry: NodeEntry, checked: _CheckedPlan) -> PowerReport:
-    report, facts, environment = checked.report, checked.facts, fleet.environment
+    report, cluster, environment = checked.report, checked.facts, fleet.environment
     accepted_text = "".join(f"; accepted {risk.code}:{risk.subject}: {risk.reason}" for risk in report.accepted)
-    log_power_action(fleet, facts, entry.name, f"powering on {entry.pve_name} through its BMC{accepted_text}")
+    log_power_action(fleet, cluster, entry.name, f"powering on {entry.pve_name} through its BMC{accepted_text}")
     bmc = require_bmc(fleet, entry)
     result = power_off.switch_and_verify(bmc, bmc.on, Power.ON, clock=environment.monotonic, pause=environment.pause)
-    log_power_action(fleet, facts, entry.name, f"powering on {entry.pve_name}: {result.outcome.value}")
+    log_power_action(fleet, cluster, entry.name, f"powering on {entry.pve_name}: {result.outcome.value}")
     readings = (*report.readings, *result.readings)
     return replace(report, outcome=result.outcome, readings=readings, confirmation="", note=result.note)
 
@@ -154,11 +154,11 @@ def _read_or_power_off(fleet: Fleet, action: str, *, confirm: str, plan: bool) -
 
 def _power_off(fleet: Fleet, entry: NodeEntry, bmc: Bmc, *, confirm: str, plan: bool) -> PowerReport:
     first_reading = bmc.status()
-    facts = fleet.facts(*providers.READS)
+    cluster = fleet.facts(*providers.READS)
     if first_reading.power is Power.OFF:
         power_off.wait_between_readings(first_reading, clock=fleet.environment.monotonic, pause=fleet.environment.pause)
     report = _plan_power_off(
-        fleet, entry, bmc, facts, (first_reading, power_off.read_power(bmc, fleet.environment.monotonic))
+        fleet, entry, bmc, cluster, (first_reading, power_off.read_power(bmc, fleet.environment.monotonic))
     )
     if plan or report.outcome is PowerOutcome.ALREADY:
         return report
@@ -169,16 +169,16 @@ def _power_off(fleet: Fleet, entry: NodeEntry, bmc: Bmc, *, confirm: str, plan: 
     environment = fleet.environment
     require_confirmation_text(report.confirmation, f"power off {entry.name}", confirm=confirm, environment=environment)
     if not confirm:
-        facts = fleet.facts(*providers.READS)
-        _refuse_if_needed_again(entry, facts, report.confirmation)
-    result = cut_power(fleet, entry, bmc, facts)
+        cluster = fleet.facts(*providers.READS)
+        _refuse_if_needed_again(entry, cluster, report.confirmation)
+    result = cut_power(fleet, entry, bmc, cluster)
     readings = (*report.readings, *result.readings)
     return replace(report, outcome=result.outcome, readings=readings, confirmation="", note=result.note)
 
 
-def _refuse_if_needed_again(entry: NodeEntry, facts: Cluster, confirmed: str) -> None:
+def _refuse_if_needed_again(entry: NodeEntry, cluster: Cluster, confirmed: str) -> None:
     """Raise Refused if the node has rejoined, or has become necessary for quorum, while the prompt was open."""
-    viewers, needed = rules.quorate_viewers(facts, entry), _quorum_loss_reason(facts, entry)
+    viewers, needed = rules.quorate_viewers(cluster, entry), _quorum_loss_reason(cluster, entry)
     if rules.power_off_confirmation(entry, viewers, needed) not in (confirmed, entry.name):
         raise Refused(
             f"refused, no changes were made: the cluster has changed while the prompt was open, "
@@ -187,16 +187,16 @@ def _refuse_if_needed_again(entry: NodeEntry, facts: Cluster, confirmed: str) ->
         )
 
 
-def _quorum_loss_reason(facts: Cluster, entry: NodeEntry) -> str:
-    if not rules.quorate_viewers(facts, entry):
+def _quorum_loss_reason(cluster: Cluster, entry: NodeEntry) -> str:
+    if not rules.quorate_viewers(cluster, entry):
         return ""
-    return rules.quorum_loss_reason(facts, entry) or provider_checks.qdevice_loss_reason(facts, entry.name)
+    return rules.quorum_loss_reason(cluster, entry) or provider_checks.qdevice_loss_reason(cluster, entry.name)
 
 
 def _plan_power_off(
-    fleet: Fleet, entry: NodeEntry, bmc: Bmc, facts: Cluster, readings: tuple[PowerReading, ...]
+    fleet: Fleet, entry: NodeEntry, bmc: Bmc, cluster: Cluster, readings: tuple[PowerReading, ...]
 ) -> PowerReport:
-    viewers, needed_for_quorum = rules.quorate_viewers(facts, entry), _quorum_loss_reason(facts, entry)
+    viewers, needed_for_quorum = rules.quorate_viewers(cluster, entry), _quorum_loss_reason(cluster, entry)
     findings = tuple(
         rules.power_off_findings(
             entry,
@@ -211,7 +211,7 @@ def _plan_power_off(
         power_off.is_confirmed_off(list(readings)) and not viewers and all(finding.acceptable for finding in findings)
     )
     if not already_off:
-        findings += tuple(provider_checks.storage_findings(facts, entry.name))
+        findings += tuple(provider_checks.storage_findings(cluster, entry.name))
     return PowerReport(
         cluster=fleet.cluster,
         node=entry.name,
@@ -220,10 +220,10 @@ def _plan_power_off(
         outcome=PowerOutcome.ALREADY if already_off else PowerOutcome.WOULD,
         readings=readings,
         member=viewers,
-        guests=rules.guests_of(facts, entry),
+        guests=rules.guests_of(cluster, entry),
         confirmation="" if already_off else rules.power_off_confirmation(entry, viewers, needed_for_quorum),
         note=""
-        if facts.responding_nodes
+        if cluster.responding_nodes
         else f"no node could be read, so it is unknown whether {entry.name} is a cluster member",
         findings=findings,
     )

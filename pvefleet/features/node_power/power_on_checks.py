@@ -48,8 +48,8 @@ _MAX_CLOCK_SKEW = 300.0
 _POWER_ON = TaskCall("node.power {subject} on")
 
 
-def power_on_findings(facts: Cluster, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
-    """Yield the findings against powering on *entry*, from *facts* with :data:`READS` and the *known* runs."""
+def power_on_findings(cluster: Cluster, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
+    """Yield the findings against powering on *entry*, from *cluster* with :data:`READS` and the *known* runs."""
     for run in known.runs:
         effect = effect_of(run)
         if not run.closed and (effect.is_unknown or entry.name in effect.presumed_down):
@@ -59,11 +59,11 @@ def power_on_findings(facts: Cluster, entry: NodeEntry, known: KnownRuns) -> Ite
                 run.header.id, message, [f"{run_state(run.entries).words}: {run.header.owner}"]
             )
     yield from _unknown_run_findings(entry, known)
-    not_a_member = tuple(_removal_findings(facts, entry, known))
+    not_a_member = tuple(_removal_findings(cluster, entry, known))
     yield from not_a_member
     if not not_a_member:
-        yield from _forced_quorum_findings(facts, entry, known)
-        yield from _overwrite_findings(facts, entry)
+        yield from _forced_quorum_findings(cluster, entry, known)
+        yield from _overwrite_findings(cluster, entry)
 
 
 def _unknown_run_findings(entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
@@ -87,20 +87,20 @@ def _unknown_run_findings(entry: NodeEntry, known: KnownRuns) -> Iterator[Findin
 # -- The node was removed ----------------------------------------------------------------------------------------------
 
 
-def _removal_findings(facts: Cluster, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
+def _removal_findings(cluster: Cluster, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
     """Yield a finding if the node was removed from the nodelist or has never joined.
 
     The nodelist of a node without quorum may be outdated, so a removal that a run has journaled takes precedence.
     """
-    record, last = cluster_conf(facts), _last_change(known, entry.name)
+    record, last = cluster_conf(cluster), _last_change(known, entry.name)
     removal = last if last and last.header.procedure == "cluster.remove" else None
     listed = record is not None and any(member.name == entry.pve_name for member in record.conf.nodes)
-    if listed and (removal is None or any(node.is_known_quorate for node in facts.responding_nodes)):
+    if listed and (removal is None or any(node.is_known_quorate for node in cluster.responding_nodes)):
         return
     if last and last.header.procedure == "cluster.reset":
         return  # A reset node has no cluster configuration left.
     with_directory = [
-        node.name for node in facts.responding_nodes if node.folders and entry.pve_name in node.folders.or_else(())
+        node.name for node in cluster.responding_nodes if node.folders and entry.pve_name in node.folders.or_else(())
     ]
     if removal is not None or (with_directory and record is not None):
         evidence = [f"run {removal.header.id} by {removal.header.owner}"] if removal else []
@@ -150,8 +150,8 @@ def _last_change(known: KnownRuns, node: str) -> KnownRun | None:
 # -- Quorum was forced without the node --------------------------------------------------------------------------------
 
 
-def _forced_quorum_findings(facts: Cluster, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
-    if cluster_conf(facts) is None:
+def _forced_quorum_findings(cluster: Cluster, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
+    if cluster_conf(cluster) is None:
         yield EXPECTED_VOTES_SET_MANUALLY.finding(
             entry.name,
             f"no node is reachable, so it is unknown whether quorum was forced while {entry.name} was off",
@@ -166,7 +166,9 @@ def _forced_quorum_findings(facts: Cluster, entry: NodeEntry, known: KnownRuns) 
         )
         return
     reasons = (
-        [] if entry.name in expected.online_nodes(facts) else [*_forced_now(facts), *_forcing_runs(facts, entry, known)]
+        []
+        if entry.name in expected.online_nodes(cluster)
+        else [*_forced_now(cluster), *_forcing_runs(cluster, entry, known)]
     )
     if not reasons:
         return
@@ -189,24 +191,24 @@ def _forced_quorum_findings(facts: Cluster, entry: NodeEntry, known: KnownRuns) 
     )
 
 
-def _forced_now(facts: Cluster) -> Iterator[str]:
+def _forced_now(cluster: Cluster) -> Iterator[str]:
     """Yield each sign that /etc/pve is currently writable without a majority."""
-    status, configured = expected.main_quorum_status(facts), expected.configured_votes(facts)
+    status, configured = expected.main_quorum_status(cluster), expected.configured_votes(cluster)
     if status is None or configured is None:
         yield "expected votes could not be read on any node"
     elif status.expected_votes < configured:
         yield f"expected votes is {status.expected_votes}, but corosync.conf has {count(configured, 'vote')}"
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         if node.quorum.or_none and node.members.or_none and node.members.value.cluster is None:
             yield f"{node.name}: pmxcfs is running in local mode"
 
 
-def _forcing_runs(facts: Cluster, entry: NodeEntry, known: KnownRuns) -> Iterator[str]:
+def _forcing_runs(cluster: Cluster, entry: NodeEntry, known: KnownRuns) -> Iterator[str]:
     """Yield the runs that wrote without a majority, unless the node has reported to the cluster since."""
     unread = {name for name, _ in known.unread}
-    if all(node.name in unread for node in facts.responding_nodes):
+    if all(node.name in unread for node in cluster.responding_nodes):
         yield "the run journals could not be read on any node"
-    last_seen = last_lrm_update(facts, entry.pve_name)
+    last_seen = last_lrm_update(cluster, entry.pve_name)
     for run in known.runs:  # the newest first
         if run.header.procedure == "cluster.expected-restore" and run_state(run.entries) is RunState.DONE:
             return  # All nodes were members again at that time.
@@ -221,13 +223,13 @@ def _has_taken_effect(run: KnownRun) -> bool:
     return bool(step_history(run.entries).acted) and run_state(run.entries) is not RunState.UNDONE
 
 
-def last_lrm_update(facts: Cluster, pve_name: str) -> int | None:
+def last_lrm_update(cluster: Cluster, pve_name: str) -> int | None:
     """Return when a node last wrote to the cluster's /etc/pve, by its own clock, or None if that is unknown.
 
     Its LRM writes every few seconds, even without HA resources, but only while the node is a quorate member.
     """
     agents = [
-        dict(node[HA].files.value.lrms).get(pve_name) for node in facts.responding_nodes if node[HA].files.or_none
+        dict(node[HA].files.value.lrms).get(pve_name) for node in cluster.responding_nodes if node[HA].files.or_none
     ]
     return max((status.value.timestamp for status in agents if status and status.or_none), default=None)
 
@@ -235,10 +237,10 @@ def last_lrm_update(facts: Cluster, pve_name: str) -> int | None:
 # -- Replication would overwrite unreplicated data ---------------------------------------------------------------------
 
 
-def _overwrite_findings(facts: Cluster, entry: NodeEntry) -> Iterator[Finding]:
+def _overwrite_findings(cluster: Cluster, entry: NodeEntry) -> Iterator[Finding]:
     """Yield the guests whose unreplicated data on the node a replication or an HA failback would overwrite."""
     unread: dict[str, list[str]] = {}
-    at_risk = [guest for guest in displaced_guests(facts, entry.name) if guest.at_risk]
+    at_risk = [guest for guest in displaced_guests(cluster, entry.name) if guest.at_risk]
     disable = disable_command(guest.job.id for guest in at_risk if guest.confirmed and not guest.job.disabled)
     for guest in at_risk:
         job = guest.job

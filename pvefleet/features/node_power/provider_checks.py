@@ -14,14 +14,14 @@ from pvefleet.features.guests.providers import outage_of
 from pvefleet.model.cluster import Cluster
 
 
-def storage_findings(facts: Cluster, node: str) -> Iterator[Finding]:
+def storage_findings(cluster: Cluster, node: str) -> Iterator[Finding]:
     """Yield a finding for each storage that the running guests of other nodes lose."""
-    outage = outage_of(facts, nodes=(node,))
-    dependents = [guest for guest in running_dependents(facts, outage) if guest.node != node]
+    outage = outage_of(cluster, nodes=(node,))
+    dependents = [guest for guest in running_dependents(cluster, outage) if guest.node != node]
     yield from planned_storage_findings(outage, dependents)
 
 
-def qdevice_loss_reason(facts: Cluster, node: str) -> str:
+def qdevice_loss_reason(cluster: Cluster, node: str) -> str:
     """Return why the other nodes lose quorum if the QNetd server goes down with *node*; empty if they do not."""
-    findings = planned_quorum_findings(facts, outage_of(facts, nodes=(node,)), (node,))
+    findings = planned_quorum_findings(cluster, outage_of(cluster, nodes=(node,)), (node,))
     return next((finding.message for finding in findings), "")

@@ -84,54 +84,54 @@ class ApplyJobs(Procedure[ApplyPremise]):
             return Confirmation()
         return Confirmation(f"delete {count(number, 'replica')}")
 
-    def impact(self, premise: ApplyPremise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: ApplyPremise, cluster: Cluster) -> tuple[str, ...]:
         """Return the usage of the pools that receive new replicas, and the jobs whose replicas are deleted."""
-        view, deleted = replication_jobs.require_quorate_view(facts), {job.id for job in premise.surplus}
-        to_create, changed, _ = diff_declared_jobs(facts, view, self.entries)
+        view, deleted = replication_jobs.require_quorate_view(cluster), {job.id for job in premise.surplus}
+        to_create, changed, _ = diff_declared_jobs(cluster, view, self.entries)
         rates = {place: settings.rate for place, settings in to_create.items()}
         rates |= {change.place: change.after.rate for change in changed if change.enables}
-        usage = (*usage_lines(facts, rates), *longest_replication(facts, rates))
+        usage = (*usage_lines(cluster, rates), *longest_replication(cluster, rates))
         if not deleted:
             return usage
         return (
             *usage,
             f"the replicas of these jobs are deleted: {listed([job.id for job in premise.surplus])}",
             "the guests are not interrupted, but can no longer fail over to those targets",
-            *(line for job in view.jobs if job.id in deleted for line in unreplicated_data_lines(facts, view, job)),
+            *(line for job in view.jobs if job.id in deleted for line in unreplicated_data_lines(cluster, view, job)),
         )
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the findings for each job, and the existing jobs that the file does not declare."""
-        view = replication_jobs.quorate_view(facts)
+        view = replication_jobs.quorate_view(cluster)
         if view is None:
             return
-        to_create, changed, undeclared = diff_declared_jobs(facts, view, self.entries)
+        to_create, changed, undeclared = diff_declared_jobs(cluster, view, self.entries)
         yield from replica_fit_findings(
-            facts, to_create, enabled=(change.place for change in changed if change.enables)
+            cluster, to_create, enabled=(change.place for change in changed if change.enables)
         )
-        yield from transfer_findings(facts, ((place.owner, place.target) for place in to_create), REPLICATION)
+        yield from transfer_findings(cluster, ((place.owner, place.target) for place in to_create), REPLICATION)
         for place, settings in to_create.items():
             yield from schedule_findings(view, place.job, place.owner, settings.schedule)
         for change in changed:
             if change.after.schedule != change.before.schedule:
                 yield from schedule_findings(view, change.id, change.source, change.after.schedule)
             if change.enables:
-                yield from overwrite_findings(facts, change.place)
+                yield from overwrite_findings(cluster, change.place)
         if self.prune:
             for job in undeclared:
                 if view.node_of(job.guest):
                     yield from job_removal_findings(view, job, deletes=True)
-            yield from last_copy.findings(facts, last_copy.replicas_of_jobs(view, [job.id for job in undeclared]))
+            yield from last_copy.findings(cluster, last_copy.replicas_of_jobs(view, [job.id for job in undeclared]))
         elif undeclared:
             names = [f"{job.id} to {job.target}" for job in undeclared]
             message = f"the file does not declare {count(len(names), 'existing replication job')}"
-            yield JOBS_NOT_DECLARED.finding(facts.cluster or "cluster", message, names)
+            yield JOBS_NOT_DECLARED.finding(cluster.name or "cluster", message, names)
 
-    def premise(self, facts: Cluster) -> ApplyPremise:
-        view = replication_jobs.require_quorate_view(facts)
-        to_create, changed, undeclared = diff_declared_jobs(facts, view, self.entries)
-        names = facts.names
-        with_replica = jobs_with_existing_replica(facts, to_create)
+    def premise(self, cluster: Cluster) -> ApplyPremise:
+        view = replication_jobs.require_quorate_view(cluster)
+        to_create, changed, undeclared = diff_declared_jobs(cluster, view, self.entries)
+        names = cluster.names
+        with_replica = jobs_with_existing_replica(cluster, to_create)
         new = tuple(
             NewJob(place.job, place.target, names.in_cluster(place.target), settings, place.job in with_replica)
             for place, settings in to_create.items()

@@ -63,30 +63,30 @@ class CreateJob(Procedure[CreateJobPremise]):
         if outcome.applied and not self.settings.disabled:
             yield remark("The first replication starts within a minute and sends the guest's disks in full")
 
-    def impact(self, premise: CreateJobPremise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: CreateJobPremise, cluster: Cluster) -> tuple[str, ...]:
         """Return the usage of the target's pools after the first run, and the duration of a long run."""
-        source = replication_jobs.require_quorate_view(facts).node_of(self.guest)
+        source = replication_jobs.require_quorate_view(cluster).node_of(self.guest)
         rates = {JobPlace(premise.job.id, source, self.target): self.settings.rate}
-        return *usage_lines(facts, rates), *longest_replication(facts, rates)
+        return *usage_lines(cluster, rates), *longest_replication(cluster, rates)
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the problems that would make the job fail, and the times of its next runs."""
-        view = replication_jobs.quorate_view(facts)
+        view = replication_jobs.quorate_view(cluster)
         if view is None:
             return
         source, job = replication_jobs.owner_of(view, self.guest), self._free_job_id(view)
         if source != self.target:
-            yield from replica_fit_findings(facts, (JobPlace(job, source, self.target),))
-            yield from transfer_findings(facts, ((source, self.target),), REPLICATION)
-            if obstacle := next(missing_base_volumes(facts, JobPlace(job, source, self.target)), None):
+            yield from replica_fit_findings(cluster, (JobPlace(job, source, self.target),))
+            yield from transfer_findings(cluster, ((source, self.target),), REPLICATION)
+            if obstacle := next(missing_base_volumes(cluster, JobPlace(job, source, self.target)), None):
                 yield JOB_CANNOT_RUN_NOW.finding(
                     job, f"replication job {job} could not run: {obstacle.why}", fix=obstacle.fix
                 )
         yield from schedule_findings(view, job, source, self.settings.schedule)
 
-    def premise(self, facts: Cluster) -> CreateJobPremise:
+    def premise(self, cluster: Cluster) -> CreateJobPremise:
         """Return the new job with a free ID. Refuse if the guest is on the target or is already replicated to it."""
-        view = replication_jobs.require_quorate_view(facts)
+        view = replication_jobs.require_quorate_view(cluster)
         source = replication_jobs.owner_of(view, self.guest)
         if view.nodes is not None and self.target not in view.nodes:
             raise Refused(f"{self.target} is not a cluster node")
@@ -101,9 +101,9 @@ class CreateJob(Procedure[CreateJobPremise]):
                     "replication.update changes the job. Show its state", TaskCall("replication.status", self.guest)
                 )
                 raise Refused(message, hint=hint)
-        pve_name = facts.names.in_cluster(self.target)
+        pve_name = cluster.names.in_cluster(self.target)
         job_id = self._free_job_id(view)
-        copied = bool(jobs_with_existing_replica(facts, [JobPlace(job_id, source, self.target)]))
+        copied = bool(jobs_with_existing_replica(cluster, [JobPlace(job_id, source, self.target)]))
         new_job = NewJob(job_id, self.target, pve_name, self.settings, copied)
         return CreateJobPremise(replication_jobs.pvesr_node(view, self.guest), new_job)
 

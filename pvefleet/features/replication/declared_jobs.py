@@ -59,15 +59,15 @@ class JobChange:
 
 
 def diff_declared_jobs(
-    facts: Cluster, view: ReplicationView, entries: Sequence[Declaration]
+    cluster: Cluster, view: ReplicationView, entries: Sequence[Declaration]
 ) -> tuple[dict[JobPlace, JobSettings], list[JobChange], list[ReplicationJob]]:
     """Return the jobs to create with their settings, the jobs to change, and the jobs that no entry declares.
 
-    *view* must come from a quorate node. *facts* must include GUEST_CONFIGS, and GUESTS if a selector uses the guest
+    *view* must come from a quorate node. The facts must include GUEST_CONFIGS, and GUESTS if a selector uses the guest
     state. Raise an error if two entries declare the same replica, if a selector cannot be evaluated, or if a declared
     job is being removed.
     """
-    wanted = _declared_replicas(facts, view, entries)
+    wanted = _declared_replicas(cluster, view, entries)
     existing = {(job.guest, effective_target(view, job)): job for job in view.jobs}
     taken = {job.id for job in view.jobs}
     to_create = {}
@@ -91,10 +91,10 @@ def diff_declared_jobs(
 
 
 def _declared_replicas(
-    facts: Cluster, view: ReplicationView, entries: Sequence[Declaration]
+    cluster: Cluster, view: ReplicationView, entries: Sequence[Declaration]
 ) -> dict[tuple[int, str], tuple[str, Declaration]]:
     """Return the source node and the entry of each declared replica, by guest and target node."""
-    lookup = Lookup(selector_scope(facts, facts.guest_inventory))
+    lookup = Lookup(selector_scope(cluster, cluster.guest_inventory))
     replicas: dict[tuple[int, str], tuple[str, Declaration]] = {}
     for entry in entries:
         unknown = [node for node in entry.nodes if view.nodes is not None and node not in view.nodes]

@@ -70,9 +70,9 @@ class DeleteJob(Procedure[DeleteJobPremise]):
             return Confirmation()
         return Confirmation(f"delete the replica of {self.job}")
 
-    def impact(self, premise: DeleteJobPremise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: DeleteJobPremise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         """Return what the guest loses with this job."""
-        view = replication_jobs.require_quorate_view(facts)
+        view = replication_jobs.require_quorate_view(cluster)
         job = replication_jobs.require_job(view, self.job)
         target = effective_target(view, job)
         if self.how is not RemovalMode.DELETE:
@@ -81,12 +81,12 @@ class DeleteJob(Procedure[DeleteJobPremise]):
         return (
             f"guest {job.guest} is not interrupted, but can no longer fail over to {target}",
             f"replicas that remain: {', '.join(remaining)}" if remaining else f"guest {job.guest} has no other replica",
-            *unreplicated_data_lines(facts, view, job),
+            *unreplicated_data_lines(cluster, view, job),
         )
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield what happens to the replica, and any reason why no node would carry out the removal."""
-        view = replication_jobs.quorate_view(facts)
+        view = replication_jobs.quorate_view(cluster)
         if view is None:
             return
         job = replication_jobs.require_job(view, self.job)
@@ -94,11 +94,11 @@ class DeleteJob(Procedure[DeleteJobPremise]):
             yield from job_removal_findings(view, job, deletes=self.how is RemovalMode.DELETE)
         # A target that does not respond has already been reported.
         if self.how is RemovalMode.DELETE and effective_target(view, job) in view.owners:
-            yield from last_copy.findings(facts, last_copy.replicas_of_jobs(view, (self.job,)))
-        yield _replica_outcome_finding(facts, view, job, self.how)
+            yield from last_copy.findings(cluster, last_copy.replicas_of_jobs(view, (self.job,)))
+        yield _replica_outcome_finding(cluster, view, job, self.how)
 
-    def premise(self, facts: Cluster) -> DeleteJobPremise:
-        view = replication_jobs.require_quorate_view(facts)
+    def premise(self, cluster: Cluster) -> DeleteJobPremise:
+        view = replication_jobs.require_quorate_view(cluster)
         job = replication_jobs.require_job(view, self.job)
         return DeleteJobPremise(replication_jobs.pvesr_node(view, job.guest), OldJob(self.job, job.disabled))
 
@@ -118,10 +118,12 @@ _REPLICA_OUTCOMES = {
 """The outcome for the replica and its consequences, for each removal mode."""
 
 
-def _replica_outcome_finding(facts: Cluster, view: ReplicationView, job: ReplicationJob, mode: RemovalMode) -> Finding:
+def _replica_outcome_finding(
+    cluster: Cluster, view: ReplicationView, job: ReplicationJob, mode: RemovalMode
+) -> Finding:
     """Return the finding that describes what happens to the job's replica, with its volumes and their sizes."""
     target = effective_target(view, job)
-    conf, pool = view.configs.get(job.guest), pool_of(facts, target)
+    conf, pool = view.configs.get(job.guest), pool_of(cluster, target)
     volumes = replicated_datasets(job.guest, conf, view.storages.value) if conf and view.storages.or_none else {}
     if pool is None or not volumes:
         evidence = [f"the guest's volumes on {target} could not be read"]
@@ -135,10 +137,10 @@ def _replica_outcome_finding(facts: Cluster, view: ReplicationView, job: Replica
     return JOB_REMOVAL_EFFECT.finding(job.id, f"the replica of guest {job.guest} on {target} {outcome}", evidence)
 
 
-def unreplicated_data_lines(facts: Cluster, view: ReplicationView, job: ReplicationJob) -> Iterator[str]:
+def unreplicated_data_lines(cluster: Cluster, view: ReplicationView, job: ReplicationJob) -> Iterator[str]:
     """Yield a warning if the replica is more than a copy, as on a node that has returned after a failover."""
     target = effective_target(view, job)
-    found = target_only_data(facts, job.id, source=view.node_of(job.guest), target=target) or ()
+    found = target_only_data(cluster, job.id, source=view.node_of(job.guest), target=target) or ()
     if lost := [data.description for data in found if data.written or data.snapshots or data.stale]:
         yield from (f"data that exists only on {target} is deleted too: {description}" for description in lost)
         yield f"to keep that data, first run: {PROGRAM} guest.salvage {target} --guests {job.guest}"

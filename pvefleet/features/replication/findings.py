@@ -96,12 +96,12 @@ _KEEP_DISABLED = (
 )
 
 
-def file_findings(facts: Cluster, members: Membership, view: ReplicationView) -> Iterator[Finding]:
+def file_findings(cluster: Cluster, members: Membership, view: ReplicationView) -> Iterator[Finding]:
     """Yield a finding if replication.cfg could not be read, or if its copies differ within a partition."""
-    readings = [(node.name, node.replication_jobs) for node in facts.responding_nodes if node.has(REPLICATION)]
+    readings = [(node.name, node.replication_jobs) for node in cluster.responding_nodes if node.has(REPLICATION)]
     if readings and view.file is None:
         evidence = [f"{name}: {jobs.problem.message}" for name, jobs in readings if jobs.problem]
-        subject = facts.cluster or facts.here or "cluster"
+        subject = cluster.name or cluster.here or "cluster"
         yield JOBS_UNKNOWN.finding(
             subject, "replication.cfg could not be read on any node", evidence, node=readings[0][0]
         )
@@ -115,12 +115,12 @@ def file_findings(facts: Cluster, members: Membership, view: ReplicationView) ->
             message = "the nodes' copies of replication.cfg differ"
             # The copy that the fewest nodes have is the one most likely to be outdated.
             fewest = min(reversed([list(names) for names in digests.values()]), key=len)
-            yield JOBS_DIFFER.finding(facts.cluster or "cluster", message, evidence, node=fewest[0])
+            yield JOBS_DIFFER.finding(cluster.name or "cluster", message, evidence, node=fewest[0])
 
 
-def source_findings(facts: Cluster) -> Iterator[Finding]:
+def source_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the replication sources that could not be read, unless a pmxcfs finding already explains that."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         replication = node.get(REPLICATION)
         if replication is None:
             continue
@@ -207,7 +207,7 @@ def _schedule_findings(view: ReplicationView) -> Iterator[Finding]:
 
 
 def job_findings(
-    facts: Cluster, view: ReplicationView, rows: Sequence[JobRow], *, rpo_seconds: float | None
+    cluster: Cluster, view: ReplicationView, rows: Sequence[JobRow], *, rpo_seconds: float | None
 ) -> Iterator[Finding]:
     """Yield the problems shown by the job states on the source nodes.
 
@@ -220,7 +220,7 @@ def job_findings(
     yield from lost_disk_findings(view, lost.values(), failing)
     # The missing disks already explain why these guests' jobs fail or have not run yet.
     rows = [row for row in rows if row.guest not in lost]
-    yield from _failure_findings(facts, view, rows)
+    yield from _failure_findings(cluster, view, rows)
     yield from _overdue_findings(view, rows)
     moved = {job.id for job in view.jobs if job.source not in (None, view.node_of(job.guest))}
     for row in rows:
@@ -270,7 +270,7 @@ def _is_isolated(view: ReplicationView, node: str) -> bool:
     return any(owner.quorate and node not in (owner.members or ()) for owner in view.owners.values())
 
 
-def _failure_findings(facts: Cluster, view: ReplicationView, rows: Sequence[JobRow]) -> Iterator[Finding]:
+def _failure_findings(cluster: Cluster, view: ReplicationView, rows: Sequence[JobRow]) -> Iterator[Finding]:
     waiting: dict[str, list[JobRow]] = defaultdict(list)
     for row in rows:
         if row.state is not JobState.FAILING or row.fail_count is None:
@@ -287,7 +287,7 @@ def _failure_findings(facts: Cluster, view: ReplicationView, rows: Sequence[JobR
         read_log, *alternatives = kind.fix
         if _cannot_run_now(view, row):
             fix: Fix = ()
-        elif cause := _cause(facts, row):
+        elif cause := _cause(cluster, row):
             evidence.insert(0, cause.as_cause_of(row.reason or ""))
             fix = (*cause.fix, _RUN_AGAIN)
         elif "No common base snapshot" in (row.reason or ""):
@@ -304,13 +304,13 @@ def _failure_findings(facts: Cluster, view: ReplicationView, rows: Sequence[JobR
         yield REPLICATION_TARGET_OFFLINE.finding(target, message, evidence, job=jobs[0].job)
 
 
-def _cause(facts: Cluster, row: JobRow) -> Obstacle | None:
+def _cause(cluster: Cluster, row: JobRow) -> Obstacle | None:
     # A healthy cluster.status does not pay for this import.
     from pvefleet.features.guests.placement.prerequisites import replication_obstacles
 
     if not (row.job and row.source):
         return None
-    return next(replication_obstacles(with_advice_facts(facts), JobPlace(row.job, row.source, row.target)), None)
+    return next(replication_obstacles(with_advice_facts(cluster), JobPlace(row.job, row.source, row.target)), None)
 
 
 def _age(row: JobRow) -> str:

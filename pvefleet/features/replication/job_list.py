@@ -16,13 +16,13 @@ _SHOWN_IN_TABLE = frozenset({JOB_BEING_REMOVED, JOB_DISABLED, JOB_REMOVAL_STUCK}
 """Findings that ``replication.list`` omits because its table already shows the same information."""
 
 
-def replication_list(facts: Cluster) -> ReplicationListReport:
+def replication_list(cluster: Cluster) -> ReplicationListReport:
     """Build the ``replication.list`` report: the configured jobs, and problems with their configuration."""
-    members = facts.membership
-    view = facts.replication
-    config_findings = [*file_findings(facts, members, view), *configuration_findings(view)]
+    members = cluster.membership
+    view = cluster.replication
+    config_findings = [*file_findings(cluster, members, view), *configuration_findings(view)]
     findings = [
-        *unreachable_node_findings(facts, members),
+        *unreachable_node_findings(cluster, members),
         *(finding for finding in config_findings if finding.code not in _SHOWN_IN_TABLE),
     ]
     jobs = []
@@ -46,4 +46,4 @@ def replication_list(facts: Cluster) -> ReplicationListReport:
                 remove=job.remove_job,
             )
         )
-    return ReplicationListReport(**common_fields(facts, findings), seen_by=view.read_from, jobs=tuple(jobs))
+    return ReplicationListReport(**common_fields(cluster, findings), seen_by=view.read_from, jobs=tuple(jobs))

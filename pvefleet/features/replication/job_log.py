@@ -16,36 +16,36 @@ _SHOWN_LINES = 6
 """The number of lines shown per log when the logs of all jobs are printed."""
 
 
-def log_owner(facts: Cluster, job: str) -> str | None:
+def log_owner(cluster: Cluster, job: str) -> str | None:
     """Return the node that runs *job*; None if no node does, or if the guest list could not be read."""
-    view = facts.replication
+    view = cluster.replication
     known, holders = {configured.id for configured in view.jobs}, _nodes_with_log(view, job)
     if job not in known and not holders:
-        require_read(facts, "replication.jobs")
+        require_read(cluster, "replication.jobs")
         names = ", ".join(sorted(known)[:12]) or "none"
         raise UsageError(f"replication job {job!r} does not exist", hint=f"existing jobs: {names}")
     return view.node_of(int(job.partition("-")[0])) or next(iter(holders), None)
 
 
-def replication_log(facts: Cluster, *, job: str = "", full_log: Sequence[str] | None = None) -> ReplicationLogReport:
+def replication_log(cluster: Cluster, *, job: str = "", full_log: Sequence[str] | None = None) -> ReplicationLogReport:
     """Build the ``replication.log`` report: the last lines of every job's log, or only the log of *job*.
 
     *full_log* is the complete log of that job, if it was read.
     """
-    view = facts.replication
+    view = cluster.replication
     names = [configured.id for configured in view.jobs]
     if view.file is None:
         names = sorted({name for owner in view.owners.values() for name in owner.logs or {}})
     if job:
-        log_owner(facts, job)
+        log_owner(cluster, job)
         names = [job]
     logs = tuple(_log_row(view, name, full_log, single_job=bool(job)) for name in names)
     log_unknown = job and logs[0].end is LogEnd.NOT_SEEN
-    unread = tuple(dict.fromkeys(timeout_findings(facts, ())))
+    unread = tuple(dict.fromkeys(timeout_findings(cluster, ())))
     code = ExitCode.WARNING if unread else ExitCode.OK
-    if log_unknown or not facts.responding_nodes:
+    if log_unknown or not cluster.responding_nodes:
         code = ExitCode.NO_NODE_READ
-    return ReplicationLogReport(cluster_name(facts), facts.taken_at, facts.here, logs, code, unread)
+    return ReplicationLogReport(cluster_name(cluster), cluster.taken_at, cluster.here, logs, code, unread)
 
 
 def _nodes_with_log(view: ReplicationView, job: str) -> list[str]:

@@ -37,20 +37,20 @@ _LOCAL_ZONE = Path("/etc/localtime")
 def replication_status(fleet: Fleet, text: str, *, problems: bool) -> ReplicationReport:
     """Return the replication jobs of the guests that *text* selects; with *problems*, only the unhealthy jobs."""
     selector = parse(text)
-    facts = read_for_selector(fleet, selector, REPLICATION, GUEST_CONFIGS, HA, BLACK_BOX, ISOLATION)
+    cluster = read_for_selector(fleet, selector, REPLICATION, GUEST_CONFIGS, HA, BLACK_BOX, ISOLATION)
     rpo_seconds = fleet.policy.rpo_seconds
-    return replication_report(facts, selector, fleet.selected_node_names, rpo_seconds=rpo_seconds, problems=problems)
+    return replication_report(cluster, selector, fleet.selected_node_names, rpo_seconds=rpo_seconds, problems=problems)
 
 
 def read_log(fleet: Fleet, job: str) -> ReplicationLogReport:
     """Return the last lines of every job's log, or the complete log of the job given with ``--job``."""
-    facts = fleet.facts(REPLICATION)
-    owner = log_owner(facts, job) if job else None
+    cluster = fleet.facts(REPLICATION)
+    owner = log_owner(cluster, job) if job else None
     log = _read_full_log(fleet, owner, job) if owner else None
     if isinstance(fleet.record, Path):
         present_note(f"the log in {fleet.record} is not filtered and may contain secrets")
     return replication_log(
-        facts, job=job, full_log=None if log is None else log.decode("utf-8", "replace").splitlines()
+        cluster, job=job, full_log=None if log is None else log.decode("utf-8", "replace").splitlines()
     )
 
 

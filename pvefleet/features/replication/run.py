@@ -77,39 +77,39 @@ class RunJob(Procedure[RunJobPremise]):
     def summary(self) -> str:
         return f"run replication job {self.job} now"
 
-    def impact(self, premise: RunJobPremise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: RunJobPremise, cluster: Cluster) -> tuple[str, ...]:
         """Return the amount of data that the run sends, and its duration if that is long."""
-        job = replication_jobs.require_job(replication_jobs.require_quorate_view(facts), self.job)
-        copy = estimate_replication(facts, premise.place, job.rate)
+        job = replication_jobs.require_job(replication_jobs.require_quorate_view(cluster), self.job)
+        copy = estimate_replication(cluster, premise.place, job.rate)
         parts = [f"{size(copy.disks)} of disk data"] if copy.disks or not copy.is_incomplete else []
         parts += ["changes of unknown size"] if copy.is_incomplete else []
         duration = f", in {copy.describe_time(copy.seconds)}" if copy.note else ""
         return (f"no downtime; to copy: {' and '.join(parts)}{duration}",)
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield why the scheduler would skip the job, or else what the run would overwrite on the target."""
-        view = replication_jobs.quorate_view(facts)
+        view = replication_jobs.quorate_view(cluster)
         if view is None:
             return
         job = replication_jobs.require_job(view, self.job)
         place = _place(view, job)
-        blockers = (*run_checks.run_blocker_findings(view, job, place.owner), *_scheduler_findings(facts, place))
+        blockers = (*run_checks.run_blocker_findings(view, job, place.owner), *_scheduler_findings(cluster, place))
         yield from blockers
         if not blockers:
-            yield from overwrite_findings(facts, place)
+            yield from overwrite_findings(cluster, place)
             _, is_running = run_checks.last_run_start(view, place)
             # A volume has no snapshot until its first replication ends.
             if not is_running:
-                yield from unusable_replica_findings(facts, place)
-            yield from deletion_notes(facts, place)
-            yield from transfer_findings(facts, ((place.owner, place.target),), REPLICATION)
-            if obstacle := next(job_storage_obstacles(facts, place), None):
+                yield from unusable_replica_findings(cluster, place)
+            yield from deletion_notes(cluster, place)
+            yield from transfer_findings(cluster, ((place.owner, place.target),), REPLICATION)
+            if obstacle := next(job_storage_obstacles(cluster, place), None):
                 message = f"replication job {job.id} cannot run: {obstacle.why}"
                 yield JOB_CANNOT_RUN_NOW.finding(job.id, message, fix=obstacle.fix)
 
-    def premise(self, facts: Cluster) -> RunJobPremise:
+    def premise(self, cluster: Cluster) -> RunJobPremise:
         """Return the job's source and target, and its last run."""
-        view = replication_jobs.require_quorate_view(facts)
+        view = replication_jobs.require_quorate_view(cluster)
         place = _place(view, replication_jobs.require_job(view, self.job))
         started, _ = run_checks.last_run_start(view, place)
         return RunJobPremise(
@@ -125,9 +125,9 @@ class RunJob(Procedure[RunJobPremise]):
         yield Lane(tuple(steps))
 
 
-def _scheduler_findings(facts: Cluster, place: JobPlace) -> Iterator[Finding]:
+def _scheduler_findings(cluster: Cluster, place: JobPlace) -> Iterator[Finding]:
     """Yield a finding if the scheduler is known to be stopped. ``pvesr schedule-now`` would succeed without effect."""
-    state = service_state(facts.node(place.owner), _SCHEDULER).or_none
+    state = service_state(cluster.node(place.owner), _SCHEDULER).or_none
     if state and not state.is_up:
         message = f"replication job {place.job} cannot run: {_SCHEDULER} is not running on {place.owner}"
         start = native_step(

@@ -77,9 +77,9 @@ def is_replicating(view: ReplicationView, place: JobPlace) -> bool:
     return owner is not None and any(guest == place.guest for guest, _ in owner.running or ())
 
 
-def earlier_runs_have_ended(facts: Cluster, *, place: JobPlace, since: int) -> Verdict:
+def earlier_runs_have_ended(cluster: Cluster, *, place: JobPlace, since: int) -> Verdict:
     """Check that no job of the guest is running, or that this job has started again after *since*."""
-    owner = _owner(facts, place)
+    owner = _owner(cluster, place)
     if owner is None or owner.states is None or owner.running is None:
         return unmet(f"the replication state of {place.owner} could not be read")
     state = _state(owner, place)
@@ -101,14 +101,14 @@ def _why_not_started(view: ReplicationView, place: JobPlace) -> Verdict:
     return unmet(f"pvescheduler on {place.owner} has not started job {place.job} yet; it checks once a minute")
 
 
-def run_has_succeeded(facts: Cluster, *, place: JobPlace, since: int) -> Verdict:
+def run_has_succeeded(cluster: Cluster, *, place: JobPlace, since: int) -> Verdict:
     """Check that a run that started after *since* has succeeded. Fail permanently if that run failed."""
-    owner = _owner(facts, place)
+    owner = _owner(cluster, place)
     if owner is None or owner.states is None:
         return unmet(f"the replication state of {place.owner} could not be read")
     state = _state(owner, place)
     if state is None or state.last_try <= since:
-        return _why_not_started(facts.replication, place)
+        return _why_not_started(cluster.replication, place)
     if state.last_sync > since:
         return MET
     if owner.running is None:
@@ -121,7 +121,7 @@ def run_has_succeeded(facts: Cluster, *, place: JobPlace, since: int) -> Verdict
         return Verdict(False, why, final=True, needs_second_poll=True)
     if not state.fail_count:
         return unmet(f"replication job {place.job} has just ended; waiting for its result")
-    why = f"replication job {place.job} failed: {last_failure(facts.replication, place)}"
+    why = f"replication job {place.job} failed: {last_failure(cluster.replication, place)}"
     # The state is read before the processes. If the run ends in between, the error is still that of an earlier run.
     return Verdict(False, why, final=True, needs_second_poll=True)
 
@@ -131,8 +131,8 @@ def _elapsed(owner: Owner, started_at: float) -> str:
     return span(max(0.0, owner.clock - started_at))
 
 
-def _owner(facts: Cluster, place: JobPlace) -> Owner | None:
-    return facts.replication.owners.get(place.owner)
+def _owner(cluster: Cluster, place: JobPlace) -> Owner | None:
+    return cluster.replication.owners.get(place.owner)
 
 
 def _state(owner: Owner | None, place: JobPlace) -> ReplicationState | None:

@@ -55,14 +55,14 @@ _CLUSTER_CODE_PREFIXES = ("NOD", "QUO", "COR", "PMX", "CLK", "CLU")
 """Code prefixes of the cluster findings that affect replication."""
 
 
-def replication_summary(facts: Cluster) -> ReplicationSummary:
+def replication_summary(cluster: Cluster) -> ReplicationSummary:
     """Return the one-line replication summary for ``cluster.status``."""
-    view = facts.replication
+    view = cluster.replication
     return _summary(view, job_rows(view))
 
 
 def replication_findings(
-    facts: Cluster, members: Membership, *, rpo_seconds: float | None = None
+    cluster: Cluster, members: Membership, *, rpo_seconds: float | None = None
 ) -> tuple[Finding, ...]:
     """Return the replication findings for ``cluster.status`` and ``cluster.check``.
 
@@ -71,14 +71,14 @@ def replication_findings(
     that HA may choose but where the guest cannot start). *rpo_seconds* is the maximum age of a replica; if it is None,
     the age is not checked.
     """
-    view = facts.replication
-    findings = _findings(facts, members, view, job_rows(view), rpo_seconds)
+    view = cluster.replication
+    findings = _findings(cluster, members, view, job_rows(view), rpo_seconds)
     explained = set(_CONSEQUENCES)
     if all(
-        node.replication_jobs.kind is ProblemKind.SKIPPED for node in facts.responding_nodes if node.has(REPLICATION)
+        node.replication_jobs.kind is ProblemKind.SKIPPED for node in cluster.responding_nodes if node.has(REPLICATION)
     ):
         explained.add(JOBS_UNKNOWN)
-    held = _advice_for_held_jobs(facts)
+    held = _advice_for_held_jobs(cluster)
     return tuple(
         finding.with_advice(held[finding.subject])
         if finding.subject in held and finding.code in _OF_DISABLED_JOB
@@ -88,17 +88,17 @@ def replication_findings(
     )
 
 
-def _advice_for_held_jobs(facts: Cluster) -> dict[str, Fix]:
+def _advice_for_held_jobs(cluster: Cluster) -> dict[str, Fix]:
     """Return the fix of the hold for each job that a hold has disabled. Enabling such a job could delete a disk."""
-    holds, advice = held_guests(facts).or_else({}), dict[str, Fix]()
-    for finding in held_guest_findings(facts) if holds else ():
+    holds, advice = held_guests(cluster).or_else({}), dict[str, Fix]()
+    for finding in held_guest_findings(cluster) if holds else ():
         for hold in (holds[vmid] for vmid in map(int, finding.affected) if vmid in holds):
             advice |= dict.fromkeys(() if hold.released else hold.replication_jobs, finding.advice)
     return advice
 
 
 def replication_report(
-    facts: Cluster,
+    cluster: Cluster,
     selector: Selector | None = None,
     on: Sequence[str] = (),
     *,
@@ -107,20 +107,20 @@ def replication_report(
 ) -> ReplicationReport:
     """Build the ``replication.status`` report, for all jobs unless *selector* or the nodes in *on* restrict it.
 
-    *facts* must include REPLICATION; GUEST_CONFIGS and HA enable further findings. *problems* omits the rows of healthy
+    The facts need REPLICATION; GUEST_CONFIGS and HA enable further findings. *problems* omits the rows of healthy
     jobs, without changing the findings or the exit code.
     """
     # cluster.status imports this module, and selects no guests.
     from pvefleet.features.guests.listing import match_guests
     from pvefleet.features.guests.selector import ALL_GUESTS
 
-    members = facts.membership
-    view = facts.replication
+    members = cluster.membership
+    view = cluster.replication
     rows = job_rows(view)
-    findings = _cluster_findings(facts, members)
+    findings = _cluster_findings(cluster, members)
     wanted = None
     if selector is not None and (selector.text != ALL_GUESTS or on):
-        chosen = match_guests(facts, selector, on)
+        chosen = match_guests(cluster, selector, on)
         findings += [finding for finding in chosen.findings if finding.code == GUESTS_SKIPPED_BY_UNKNOWN_TERM]
         # If no node could list the guests, show every job: an empty table would suggest that nothing is replicated.
         if chosen.inventory.known or chosen.inventory.guests:
@@ -129,66 +129,66 @@ def replication_report(
             configs = {vmid: conf for vmid, conf in view.configs.items() if vmid in wanted}
             view = replace(view, jobs=jobs, configs=configs)
             rows = tuple(row for row in rows if row.guest in wanted)
-    findings += _findings(facts, members, view, rows, rpo_seconds, wanted)
+    findings += _findings(cluster, members, view, rows, rpo_seconds, wanted)
     return ReplicationReport(
-        **common_fields(facts, (*findings, *last_seen_findings(facts))),
+        **common_fields(cluster, (*findings, *last_seen_findings(cluster))),
         summary=_summary(view, rows),
         jobs=tuple(row for row in rows if row.state is not JobState.OK) if problems else rows,
     )
 
 
-def _cluster_findings(facts: Cluster, members: Membership) -> list[Finding]:
+def _cluster_findings(cluster: Cluster, members: Membership) -> list[Finding]:
     """Return the findings about nodes, quorum and clocks that are needed to understand the replication findings."""
     findings = [
-        *quorum_findings(facts, members),
-        *unreachable_node_findings(facts, members),
-        *corosync_findings(facts),
-        *node_findings(facts),
+        *quorum_findings(cluster, members),
+        *unreachable_node_findings(cluster, members),
+        *corosync_findings(cluster),
+        *node_findings(cluster),
     ]
     return [finding for finding in findings if finding.code.startswith(_CLUSTER_CODE_PREFIXES)]
 
 
 def _findings(
-    facts: Cluster,
+    cluster: Cluster,
     members: Membership,
     view: ReplicationView,
     rows: Sequence[JobRow],
     rpo_seconds: float | None,
     vmids: Collection[int] | None = None,
 ) -> tuple[Finding, ...]:
-    ha = facts.ha if facts.has(HA) else None
-    power_on = tuple(power_on_findings(facts))
-    explained = _explained_by_nodes(facts, view, power_on)
+    ha = cluster.ha if cluster.has(HA) else None
+    power_on = tuple(power_on_findings(cluster))
+    explained = _explained_by_nodes(cluster, view, power_on)
     unsalvaged = {
-        (vmid, node): with_way_back(facts, finding, vmid=vmid, node=node)
-        for (vmid, node), finding in unsalvaged_findings(facts).items()
+        (vmid, node): with_way_back(cluster, finding, vmid=vmid, node=node)
+        for (vmid, node), finding in unsalvaged_findings(cluster).items()
     }
     if vmids is not None:
         unsalvaged = {(vmid, node): finding for (vmid, node), finding in unsalvaged.items() if vmid in vmids}
-    about_jobs = (*job_findings(facts, view, rows, rpo_seconds=rpo_seconds), *configuration_findings(view))
-    about_jobs = tuple(_with_rescue_advice(facts, view, about_jobs, unsalvaged))
+    about_jobs = (*job_findings(cluster, view, rows, rpo_seconds=rpo_seconds), *configuration_findings(view))
+    about_jobs = tuple(_with_rescue_advice(cluster, view, about_jobs, unsalvaged))
     return sort_by_severity(
         [
-            *file_findings(facts, members, view),
-            *source_findings(facts),
+            *file_findings(cluster, members, view),
+            *source_findings(cluster),
             *power_on,
             *unsalvaged.values(),
             *(finding for finding in about_jobs if (finding.code, finding.subject) not in explained),
             *coverage_findings(
-                view, ha, allowed_nodes_by_sid(ha) if ha else {}, facts.cluster or facts.here or "cluster"
+                view, ha, allowed_nodes_by_sid(ha) if ha else {}, cluster.name or cluster.here or "cluster"
             ),
         ]
     )
 
 
 def _with_rescue_advice(
-    facts: Cluster,
+    cluster: Cluster,
     view: ReplicationView,
     findings: Iterable[Finding],
     unsalvaged: Mapping[tuple[int, str], Finding],
 ) -> Iterator[Finding]:
     """Advise the salvage or the failback, instead of a new run, for a job to a node that a guest has left."""
-    way_back = advice_for_jobs(facts)
+    way_back = advice_for_jobs(cluster)
     for finding in findings:
         job = view.jobs_by_id.get(finding.subject)
         data = unsalvaged.get((job.guest, effective_target(view, job))) if job else None
@@ -202,14 +202,14 @@ def _with_rescue_advice(
             yield finding
 
 
-def _explained_by_nodes(facts: Cluster, view: ReplicationView, power_on: Sequence[Finding]) -> set[tuple[str, str]]:
+def _explained_by_nodes(cluster: Cluster, view: ReplicationView, power_on: Sequence[Finding]) -> set[tuple[str, str]]:
     """Return the codes and subjects of the findings that follow from a recovery or a reinstallation.
 
     That cause has its own finding. Their fixes, such as running a job or powering on its target, would contradict it.
     """
     left_on = {(vmid, finding.subject) for finding in power_on for vmid in finding.affected}
     explained = {(code.code, finding.subject) for finding in power_on for code in _CONSEQUENCES}
-    outside = {*reinstalled_nodes(facts), *separated_nodes(facts)}
+    outside = {*reinstalled_nodes(cluster), *separated_nodes(cluster)}
     for job in view.jobs:
         if (str(job.guest), job.source) in left_on:
             explained.add((GUEST_NOT_AT_JOB_SOURCE, job.id))

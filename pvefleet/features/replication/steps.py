@@ -271,11 +271,11 @@ def delete_step(
     )
 
 
-def _passes_or_not_targeted(facts: Cluster, *, checks: tuple[Check, ...], jobs: Sequence[str], node: str) -> Verdict:
+def _passes_or_not_targeted(cluster: Cluster, *, checks: tuple[Check, ...], jobs: Sequence[str], node: str) -> Verdict:
     """Check that *checks* pass, or that none of *jobs* targets *node*."""
-    view = replication_jobs.quorate_view(facts)
+    view = replication_jobs.quorate_view(cluster)
     targets_node = view is None or any(job.id in jobs and effective_target(view, job) == node for job in view.jobs)
-    return first_unmet(checks, facts) if targets_node else MET
+    return first_unmet(checks, cluster) if targets_node else MET
 
 
 def _enable_marked_command(job: str, mark: str, through: str) -> Command:
@@ -284,9 +284,9 @@ def _enable_marked_command(job: str, mark: str, through: str) -> Command:
     return Command(through, argv, COMMAND_TIMEOUT, note=f"pvesr enable {job}, if the job is marked for removal")
 
 
-def _is_enabled_or_removed(facts: Cluster, *, job: str) -> Verdict:
-    removed = replication_jobs.jobs_are_removed(facts, jobs=(job,))
-    return removed if removed.met else replication_jobs.job_is_enabled(facts, job=job)
+def _is_enabled_or_removed(cluster: Cluster, *, job: str) -> Verdict:
+    removed = replication_jobs.jobs_are_removed(cluster, jobs=(job,))
+    return removed if removed.met else replication_jobs.job_is_enabled(cluster, job=job)
 
 
 def _update_options(before: JobSettings, after: JobSettings) -> Iterator[str]:

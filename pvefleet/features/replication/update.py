@@ -65,13 +65,13 @@ class _ChangeJob(Procedure[ChangeJobPremise]):
 
     job: str
 
-    def premise(self, facts: Cluster) -> ChangeJobPremise:
+    def premise(self, cluster: Cluster) -> ChangeJobPremise:
         """Return the job's current nodes and settings."""
-        return _job_premise(facts, self.job)
+        return _job_premise(cluster, self.job)
 
 
-def _job_premise(facts: Cluster, job_id: str, typed_comment: str = "") -> ChangeJobPremise:
-    view = replication_jobs.require_quorate_view(facts)
+def _job_premise(cluster: Cluster, job_id: str, typed_comment: str = "") -> ChangeJobPremise:
+    view = replication_jobs.require_quorate_view(cluster)
     job = replication_jobs.require_job(view, job_id)
     if job.remove_job:
         raise Refused(f"replication job {job.id} is being removed")
@@ -83,11 +83,11 @@ def _rescue_advice(outcome: Outcome[Any], jobs: Mapping[str, ChangeJobPremise]) 
     """Return the next steps of the rescue, if one of the *jobs* leads to the failed node that its guest has left."""
     if not (outcome.done and outcome.observe):
         return ()
-    facts = outcome.observe(rescue.READS)
-    homes = {guest.vmid: guest.home for guest in rescue.moved_guests(facts)}
+    cluster = outcome.observe(rescue.READS)
+    homes = {guest.vmid: guest.home for guest in rescue.moved_guests(cluster)}
     for job, premise in jobs.items():
         if homes.get(JobPlace(job, premise.source, premise.target).guest) == premise.target:
-            return rescue.rescue_advice(facts, premise.target)
+            return rescue.rescue_advice(cluster, premise.target)
     return ()
 
 
@@ -109,12 +109,12 @@ class UpdateJob(_ChangeJob):
     def nothing_to_do_reason(self) -> str:
         return f"replication job {self.job} already has these settings"
 
-    def premise(self, facts: Cluster) -> ChangeJobPremise:
-        return _job_premise(facts, self.job, self.comment or "")
+    def premise(self, cluster: Cluster) -> ChangeJobPremise:
+        return _job_premise(cluster, self.job, self.comment or "")
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the next runs and the pitfalls of the new schedule."""
-        view = replication_jobs.quorate_view(facts)
+        view = replication_jobs.quorate_view(cluster)
         if view is not None and self.schedule is not None:
             guest = replication_jobs.require_job(view, self.job).guest
             yield from schedule_findings(view, self.job, view.node_of(guest), self.schedule)
@@ -165,9 +165,9 @@ class DisableJob(Procedure[DisableJobsPremise]):
             return f"replication job {self._job_ids[0]} is already disabled"
         return f"replication jobs {listed(self._job_ids)} are already disabled"
 
-    def premise(self, facts: Cluster) -> DisableJobsPremise:
+    def premise(self, cluster: Cluster) -> DisableJobsPremise:
         """Return the current nodes and settings of each job."""
-        first, *further = (_job_premise(facts, job) for job in self._job_ids)
+        first, *further = (_job_premise(cluster, job) for job in self._job_ids)
         return DisableJobsPremise(first.through, first.source, first.target, first.before, tuple(further))
 
     def _by_job(self, premise: DisableJobsPremise) -> dict[str, ChangeJobPremise]:
@@ -206,10 +206,10 @@ class EnableJob(_ChangeJob):
     def nothing_to_do_reason(self) -> str:
         return f"replication job {self.job} is already enabled"
 
-    def impact(self, premise: ChangeJobPremise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: ChangeJobPremise, cluster: Cluster) -> tuple[str, ...]:
         """Return the usage of the target's pools after a full replica, and the duration of a long next run."""
         rates = {JobPlace(self.job, premise.source, premise.target): premise.before.rate}
-        return *usage_lines(facts, rates), *longest_replication(facts, rates)
+        return *usage_lines(cluster, rates), *longest_replication(cluster, rates)
 
     def advice(self, outcome: Outcome[ChangeJobPremise]) -> Iterator[NextStep]:
         """Continue a rescue, or suggest a run after a failed one. The scheduler would wait for up to 30 minutes."""
@@ -222,18 +222,18 @@ class EnableJob(_ChangeJob):
             if owner and state and state.fail_count and place.target in (owner.members or ()):
                 yield suggest(TaskCall("replication.run", self.job))
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield what the next run would or might overwrite on the target, and whether the replica fits there."""
-        view = replication_jobs.quorate_view(facts)
+        view = replication_jobs.quorate_view(cluster)
         if view is not None:
             job = replication_jobs.require_job(view, self.job)
             if job.disabled and (source := view.node_of(job.guest)):
                 place = JobPlace(job.id, source, effective_target(view, job))
-                if job.guest in held_guests(facts).or_else(()):
-                    yield from filter(None, [data_finding(facts, compare_with_config(facts), job.guest)])
-                yield from overwrite_findings(facts, place)
-                yield from replica_fit_findings(facts, (), enabled=(place,))
-                yield from deletion_notes(facts, place)
+                if job.guest in held_guests(cluster).or_else(()):
+                    yield from filter(None, [data_finding(cluster, compare_with_config(cluster), job.guest)])
+                yield from overwrite_findings(cluster, place)
+                yield from replica_fit_findings(cluster, (), enabled=(place,))
+                yield from deletion_notes(cluster, place)
 
     def lanes(self, premise: ChangeJobPremise) -> Iterator[Lane]:
         """Yield the enable step, unless the job is already enabled."""

@@ -14,16 +14,16 @@ from pvefleet.model.quorum.qdevice import qdevice_findings
 from pvefleet.model.quorum.state import corosync_findings, quorum_findings
 
 
-def cluster_findings(facts: Cluster, members: Membership) -> list[Finding]:
+def cluster_findings(cluster: Cluster, members: Membership) -> list[Finding]:
     """Return the findings about nodes, corosync and /etc/pve, with causes before their consequences."""
     return [
-        *isolation_findings(facts),
-        *quorum_findings(facts, members),
-        *unreachable_node_findings(facts, members),
-        *corosync_findings(facts),
-        *qdevice_findings(facts, members),
-        *node_findings(facts),
-        *pmxcfs_connection_findings(facts),
-        *config_findings(facts, members),
-        *link_findings(members, link_rows(facts, members)),
+        *isolation_findings(cluster),
+        *quorum_findings(cluster, members),
+        *unreachable_node_findings(cluster, members),
+        *corosync_findings(cluster),
+        *qdevice_findings(cluster, members),
+        *node_findings(cluster),
+        *pmxcfs_connection_findings(cluster),
+        *config_findings(cluster, members),
+        *link_findings(members, link_rows(cluster, members)),
     ]

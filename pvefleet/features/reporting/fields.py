@@ -54,14 +54,14 @@ class CommonFields(TypedDict):
 
 
 def common_fields(
-    facts: Cluster,
+    cluster: Cluster,
     findings: Iterable[Finding],
     *,
     nodes_read: int | None = None,
     unparsable: bool = False,
     timeouts_reported: bool = False,
 ) -> CommonFields:
-    """Return the fields that every report about *facts* has.
+    """Return the fields that every report about *cluster* has.
 
     Args:
         nodes_read: the number of nodes that delivered the report's data; by default, all responding nodes.
@@ -71,37 +71,42 @@ def common_fields(
     """
     # Sections can share a source, and services a cause, so several checks can yield the same finding.
     findings = tuple(dict.fromkeys(findings))
-    findings += () if timeouts_reported else tuple(timeout_findings(facts, findings))
-    complete = with_advice_facts(facts)
-    explained = adjust_for_overload(facts, explain_stopped_services(complete, tuple(merge_timeouts(findings))))
+    findings += () if timeouts_reported else tuple(timeout_findings(cluster, findings))
+    complete = with_advice_facts(cluster)
+    explained = adjust_for_overload(cluster, explain_stopped_services(complete, tuple(merge_timeouts(findings))))
     diagnosed = with_fallback(complete, [with_prerequisite(complete, finding) for finding in explained])
     adjusted = [with_caution(complete, finding) for finding in diagnosed]
-    if facts.saved_copy.caveats or (facts.is_config_only and any(found.code in _UNREAD_STATE for found in adjusted)):
-        adjusted = [*(finding for finding in adjusted if finding.code not in _UNREAD_STATE), live_state_finding(facts)]
-    adjusted = [for_saved_copy(facts, finding) for finding in adjusted]
-    ordered = sort_by_severity(_merge_missing_data((*_not_recorded_findings(facts), *in_repair_order(adjusted))))
-    nodes_read = len(facts.responding_nodes) if nodes_read is None else nodes_read
+    if cluster.saved_copy.caveats or (
+        cluster.is_config_only and any(found.code in _UNREAD_STATE for found in adjusted)
+    ):
+        adjusted = [
+            *(finding for finding in adjusted if finding.code not in _UNREAD_STATE),
+            live_state_finding(cluster),
+        ]
+    adjusted = [for_saved_copy(cluster, finding) for finding in adjusted]
+    ordered = sort_by_severity(_merge_missing_data((*_not_recorded_findings(cluster), *in_repair_order(adjusted))))
+    nodes_read = len(cluster.responding_nodes) if nodes_read is None else nodes_read
     codes = {(finding.code, finding.subject) for finding in ordered}
     unparsable |= any(
-        (CONF_FAILS_RESTART, node.name) in codes and invalid_conf_files(node) for node in facts.responding_nodes
+        (CONF_FAILS_RESTART, node.name) in codes and invalid_conf_files(node) for node in cluster.responding_nodes
     )
     return {
-        "cluster": cluster_name(facts),
-        "taken_at": facts.taken_at,
-        "here": facts.here,
+        "cluster": cluster_name(cluster),
+        "taken_at": cluster.taken_at,
+        "here": cluster.here,
         # Include the members that hosts.toml does not list.
-        "nodes_total": len({node.name for node in facts.nodes} | {peer.name for peer in facts.membership.peers}),
+        "nodes_total": len({node.name for node in cluster.nodes} | {peer.name for peer in cluster.membership.peers}),
         "nodes_read": nodes_read,
         "findings": ordered,
         "exit_code": _exit_code(
             ordered, nodes_read, unparsable or any(finding.code == OUTPUT_UNPARSABLE for finding in ordered)
         ),
-        "is_config_only": facts.is_config_only,
-        "guests_known": reported_guests(facts).is_read,
+        "is_config_only": cluster.is_config_only,
+        "guests_known": reported_guests(cluster).is_read,
     }
 
 
-def live_state_finding(facts: Cluster) -> Finding:
+def live_state_finding(cluster: Cluster) -> Finding:
     """Return the finding that says what a backup or a copy of /etc/pve cannot show."""
     unknown = (
         "quorum, links, services, versions, certificates and the firewall",
@@ -110,18 +115,20 @@ def live_state_finding(facts: Cluster) -> Finding:
         "whether replicas and backups exist, and how old they are",
     )
     message = "only the configuration was checked; the live state is unknown"
-    evidence = [*facts.saved_copy.caveats, *(f"not checked: {subject}" for subject in unknown)]
-    if not reported_guests(facts).is_read:
+    evidence = [*cluster.saved_copy.caveats, *(f"not checked: {subject}" for subject in unknown)]
+    if not reported_guests(cluster).is_read:
         message = "the guests are unknown, because the copy has no nodes directory"
         evidence.insert(0, "not checked: guests and HA; copy all of /etc/pve with tar or cp -r")
     return SOURCE_NOT_RECORDED.finding("file", message, evidence)
 
 
-def _not_recorded_findings(facts: Cluster) -> Iterator[Finding]:
+def _not_recorded_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding if the report reads sections that the replayed recording does not contain."""
-    if facts.not_recorded:
+    if cluster.not_recorded:
         message = "the recording does not contain all the data that this report needs"
-        yield SOURCE_NOT_RECORDED.finding("file", message, [f"sections not recorded: {', '.join(facts.not_recorded)}"])
+        yield SOURCE_NOT_RECORDED.finding(
+            "file", message, [f"sections not recorded: {', '.join(cluster.not_recorded)}"]
+        )
 
 
 def _merge_missing_data(findings: Sequence[Finding]) -> Sequence[Finding]:
@@ -137,10 +144,10 @@ def sort_by_severity(findings: Iterable[Finding]) -> tuple[Finding, ...]:
     return tuple(sorted(findings, key=lambda finding: _SEVERITY_ORDER[finding.severity]))
 
 
-def cluster_name(facts: Cluster) -> str:
+def cluster_name(cluster: Cluster) -> str:
     """Return the cluster's name from hosts.toml, or else from corosync.conf."""
-    record = facts.corosync_conf
-    return facts.cluster or (record.conf.cluster_name if record else "") or ""
+    record = cluster.corosync_conf
+    return cluster.name or (record.conf.cluster_name if record else "") or ""
 
 
 def _exit_code(findings: tuple[Finding, ...], nodes_read: int, unparsable: bool) -> ExitCode:

@@ -12,14 +12,14 @@ from pvefleet.facts.cluster_facts import UNKNOWN_HOST
 from pvefleet.model.cluster import Cluster
 
 
-def for_saved_copy(facts: Cluster, finding: Finding) -> Finding:
+def for_saved_copy(cluster: Cluster, finding: Finding) -> Finding:
     """Return *finding* with commands that work after ``--offline``. A second call changes nothing."""
-    if not facts.saved_copy.path:
+    if not cluster.saved_copy.path:
         return finding
-    steps = [_on_copy(step, facts.saved_copy.path) for step in finding.advice]
+    steps = [_on_copy(step, cluster.saved_copy.path) for step in finding.advice]
     needs_nodes = any(step.task and "--offline" not in step.arguments for step in steps)
-    if needs_nodes and not facts.saved_copy.has_inventory:
-        address = "ADDRESS" if facts.here == UNKNOWN_HOST else quote(facts.here)
+    if needs_nodes and not cluster.saved_copy.has_inventory:
+        address = "ADDRESS" if cluster.here == UNKNOWN_HOST else quote(cluster.here)
         discover = pvefleet_step("First create hosts.toml", TaskCall("cluster.discover", address))
         steps = [discover, *(step for step in steps if step != discover)]
     return finding.with_advice(tuple(steps))

@@ -22,23 +22,23 @@ _REPAIR = manual_step("Repair the fault, or undo the change that caused it")
 _GUESTS = (ObjectKind.VM, ObjectKind.CONTAINER)
 
 
-def with_fallback(facts: Cluster, findings: Sequence[Finding]) -> list[Finding]:
+def with_fallback(cluster: Cluster, findings: Sequence[Finding]) -> list[Finding]:
     """Return *findings* with their failing objects, and one finding for each error. A second call changes nothing."""
-    located = [_with_failure(facts, finding) for finding in findings]
+    located = [_with_failure(cluster, finding) for finding in findings]
     return [_with_more_than_a_repetition(finding) for finding in _merge_same_errors(located)]
 
 
-def _with_failure(facts: Cluster, finding: Finding) -> Finding:
+def _with_failure(cluster: Cluster, finding: Finding) -> Finding:
     """Derive the failing object from the subject, unless the check has described it."""
     if finding.failure is None or finding.failure.nodes:
         return finding
-    if finding.timed_out or finding.severity is Severity.INFO or not facts.responding_nodes:
+    if finding.timed_out or finding.severity is Severity.INFO or not cluster.responding_nodes:
         return replace(finding, failure=None)
     kind = finding.failure.kind
     parts = re.split("[/:,]", finding.subject)
     name, places = "", {*parts, *dict(finding.placeholders).get("node", ())}
     if kind is ObjectKind.VM:
-        guests = reported_guests(facts).or_else({})
+        guests = reported_guests(cluster).or_else({})
         if vmid := next((vmid for vmid in guests if str(vmid) in parts), None):
             name, places = str(vmid), {guests[vmid].owner}
             kind = ObjectKind.CONTAINER if guests[vmid].type == "lxc" else kind
@@ -46,8 +46,8 @@ def _with_failure(facts: Cluster, finding: Finding) -> Finding:
         name = finding.affected[0]
     elif kind is ObjectKind.STORAGE and not finding.code.startswith("BKP"):
         name = finding.subject
-    nodes = [node.name for node in facts.nodes if not places.isdisjoint((node.name, node.pve_name))]
-    nodes = nodes or [node.name for node in facts.responding_nodes]
+    nodes = [node.name for node in cluster.nodes if not places.isdisjoint((node.name, node.pve_name))]
+    nodes = nodes or [node.name for node in cluster.responding_nodes]
     return replace(finding, failure=Failure(kind, name, tuple(nodes), (finding.message, *finding.evidence)))
 
 

@@ -99,7 +99,7 @@ class Objectives:
 
 
 def predict_recovery(
-    facts: Cluster,
+    cluster: Cluster,
     lost: str,
     objectives: Objectives,
     history: Mapping[int, PastRecovery],
@@ -109,38 +109,40 @@ def predict_recovery(
 
     *foreign_storages* have the backups of other clusters, in which a VMID denotes another guest.
     """
-    findings = [*unreachable_node_findings(facts, facts.membership), *unread_findings(facts)]
-    guests = [guest for guest in facts.guests if guest.outside is None and needs_recovery(guest)]
-    tests = {guest.vmid: last_conclusive_test(facts, guest) for guest in guests}
+    findings = [*unreachable_node_findings(cluster, cluster.membership), *unread_findings(cluster)]
+    guests = [guest for guest in cluster.guests if guest.outside is None and needs_recovery(guest)]
+    tests = {guest.vmid: last_conclusive_test(cluster, guest) for guest in guests}
     rows: list[GuestDrill] = []
     doubts: dict[int, Sequence[Doubt]] = {}
-    providers = current_providers(facts)
+    providers = current_providers(cluster)
     serving = {provider.node for provider in (*providers.storages.values(), providers.qdevice) if provider}
     for node in [lost] if lost else sorted({guest.node for guest in guests} | serving):
-        outage = outage_of(facts, nodes=(node,))
-        if not keeps_quorum(facts, (node,), has_qdevice=outage.qdevice is None):
+        outage = outage_of(cluster, nodes=(node,))
+        if not keeps_quorum(cluster, (node,), has_qdevice=outage.qdevice is None):
             message = f"the cluster would lose quorum if {node} failed"
-            evidence, fix = explain_lost_quorum(facts, outage, (node,))
+            evidence, fix = explain_lost_quorum(cluster, outage, (node,))
             findings.append(REMAINING_NODES_LOSE_QUORUM.finding(node, message, evidence, fix=fix))
-        findings += lost_storage_findings(facts, outage, (node,))
+        findings += lost_storage_findings(cluster, outage, (node,))
         own = [guest for guest in guests if guest.node == node]
-        node_rows = drill_with_providers(facts, node, partial(_drill_node, facts, node, own, doubts, foreign_storages))
+        node_rows = drill_with_providers(
+            cluster, node, partial(_drill_node, cluster, node, own, doubts, foreign_storages)
+        )
         rows += [with_restore_test(_with_history(row, history.get(row.vmid)), tests[row.vmid]) for row in node_rows]
-    findings += host_tuning_findings(facts, {row.vmid: row.target for row in rows})
-    view = facts.replication
+    findings += host_tuning_findings(cluster, {row.vmid: row.target for row in rows})
+    view = cluster.replication
     # A source that a recording does not contain is reported once, and does not count as a blocker for any guest.
     sources_not_recorded = any(finding.code == SOURCE_NOT_RECORDED for finding in findings)
     findings += () if sources_not_recorded else doubt_findings(doubts, report=True)
-    skips_unknown = sources_not_recorded and not facts.is_config_only
+    skips_unknown = sources_not_recorded and not cluster.is_config_only
     judged = [row for row in rows if not (skips_unknown and row.way is DrillMethod.UNKNOWN)]
     findings += [finding for row in judged for finding in _guest_findings(row, objectives, view)]
     return DrillReport(
-        **common_fields(facts, findings),
+        **common_fields(cluster, findings),
         lost=lost,
         rpo_seconds=objectives.rpo,
         rto_seconds=objectives.rto,
         guests=tuple(rows),
-        config_only=facts.is_config_only,
+        config_only=cluster.is_config_only,
     )
 
 
@@ -154,9 +156,9 @@ def estimated_restore_seconds(size: int) -> int:
     return _RESTORE_OVERHEAD + round(size / _RESTORE_RATE)
 
 
-def unread_findings(facts: Cluster) -> Iterator[Finding]:
+def unread_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each ZFS listing, backup listing and record of restore tests that could not be read."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         yield from unread_source_findings(node, node.zfs_failures)
         yield from unread_source_findings(node, (node[BACKUPS],) if node.has(BACKUPS) else ())
         yield from unread_source_findings(node, (tests,) if (tests := node.get(RESTORE_TESTS)) else ())
@@ -165,17 +167,17 @@ def unread_findings(facts: Cluster) -> Iterator[Finding]:
             yield kinds.BACKUPS_UNREAD.finding(node.name, message)
 
 
-def _why_unpredictable(facts: Cluster) -> str:
+def _why_unpredictable(cluster: Cluster) -> str:
     """Return the unread source on which the recovery of every guest depends, or an empty string."""
-    if not facts.storages_for_change.is_read:
+    if not cluster.storages_for_change.is_read:
         return "storage.cfg could not be read"
-    if not facts.is_config_only:
-        return "" if facts.quorate_nodes else "no quorate node could be read"
-    view = facts.replication
+    if not cluster.is_config_only:
+        return "" if cluster.quorate_nodes else "no quorate node could be read"
+    view = cluster.replication
     files = {
         "corosync.conf": view.nodes,
         "replication.cfg": view.file,
-        "ha/resources.cfg": facts.ha.resources.or_none,
+        "ha/resources.cfg": cluster.ha.resources.or_none,
     }
     return next((f"{name} could not be read" for name, content in files.items() if content is None), "")
 
@@ -191,7 +193,7 @@ def _why_storage_is_unknown(guest: Guest, storages: Mapping[str, Storage]) -> st
 
 
 def _drill_node(
-    facts: Cluster,
+    cluster: Cluster,
     node: str,
     guests: Sequence[Guest],
     doubts: dict[int, Sequence[Doubt]],
@@ -199,41 +201,41 @@ def _drill_node(
     loss: StorageLoss,
 ) -> Iterator[GuestDrill]:
     """Yield the drill of each guest of *node*, and add the unread sources that it depends on to *doubts*."""
-    if reason := _why_unpredictable(facts):
+    if reason := _why_unpredictable(cluster):
         yield from (
             GuestDrill(guest.vmid, guest.name or "", node, DrillMethod.UNKNOWN, obstacles=(reason,)) for guest in guests
         )
         return
-    storages, now = facts.storages_for_change.or_else({}), int(cluster_time(facts))
-    decision = decide_default_failover(facts, node)
-    going, staying = _start_times(facts, decision.going), {guest.vmid: guest for guest in decision.staying}
-    predictions = predict_ha_guests(facts, node)
-    backups = remaining_backups(facts, node, foreign_storages, loss)
-    lost_backups = newest_backups(facts, excluded_storages=foreign_storages) if loss.lost else {}
+    storages, now = cluster.storages_for_change.or_else({}), int(cluster_time(cluster))
+    decision = decide_default_failover(cluster, node)
+    going, staying = _start_times(cluster, decision.going), {guest.vmid: guest for guest in decision.staying}
+    predictions = predict_ha_guests(cluster, node)
+    backups = remaining_backups(cluster, node, foreign_storages, loss)
+    lost_backups = newest_backups(cluster, excluded_storages=foreign_storages) if loss.lost else {}
     doubts.update(decision.doubts)
-    manager = facts.ha.manager
+    manager = cluster.ha.manager
     ha_seconds = _HA_SECONDS_CRM_LOST if manager and manager.master_node == node else _HA_SECONDS
-    undecided = undecided_targets(facts, {node})
-    nodes = facts.membership.peers if facts.is_config_only else facts.responding_nodes
-    others = [target_node(facts, other.name) for other in nodes if other.name != node]
+    undecided = undecided_targets(cluster, {node})
+    nodes = cluster.membership.peers if cluster.is_config_only else cluster.responding_nodes
+    others = [target_node(cluster, other.name) for other in nodes if other.name != node]
     for guest in guests:
         row = GuestDrill(guest.vmid, guest.name or "", node, DrillMethod.NONE)
-        if facts.is_config_only and (reason := _why_storage_is_unknown(guest, storages)):
+        if cluster.is_config_only and (reason := _why_storage_is_unknown(guest, storages)):
             row = replace(row, way=DrillMethod.UNKNOWN, obstacles=(reason,))
         elif guest.vmid in going:
             moved, seconds = going[guest.vmid]
             row = replace(
                 row, way=DrillMethod.FAILOVER, target=moved.target, moment=moved.moment, recovery_seconds=seconds
             )
-            row = replace(row, start=moved.start, obstacles=later_start_obstacles(facts, guest, moved))
+            row = replace(row, start=moved.start, obstacles=later_start_obstacles(cluster, guest, moved))
         elif guest.conf is None:
             row = replace(row, way=DrillMethod.UNKNOWN, obstacles=(staying[guest.vmid].why,))
         else:
             needs = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
             prediction = predictions.get(guest.vmid)
-            row = _unmoved_guest_row(facts, row, needs, staying[guest.vmid], prediction, ha_seconds, others)
+            row = _unmoved_guest_row(cluster, row, needs, staying[guest.vmid], prediction, ha_seconds, others)
             if prediction and prediction.unknown and prediction.target:
-                doubts[guest.vmid] = can_recover(facts, guest, prediction.target).doubts
+                doubts[guest.vmid] = can_recover(cluster, guest, prediction.target).doubts
         if reasons := loss.lost_disks(guest):
             row = GuestDrill(guest.vmid, row.name, node, DrillMethod.NONE, obstacles=reasons)
         row = loss.with_disk_obstacles(row, guest)
@@ -242,15 +244,15 @@ def _drill_node(
             row = GuestDrill(guest.vmid, row.name, node, DrillMethod.UNKNOWN, obstacles=(reason,))
         if row.way is DrillMethod.NONE and guest.vmid in backups:
             backup = backups[guest.vmid]
-            row = loss.with_backup_obstacle(_restored_row(facts, guest, backup), backup.storage)
-        elif row.way is DrillMethod.NONE and (reasons := why_backups_are_unknown(facts, guest, loss)):
+            row = loss.with_backup_obstacle(_restored_row(cluster, guest, backup), backup.storage)
+        elif row.way is DrillMethod.NONE and (reasons := why_backups_are_unknown(cluster, guest, loss)):
             obstacles = (*reasons, *row.obstacles)
-            row = replace(row, way=DrillMethod.UNKNOWN, obstacles=obstacles, is_unprotected=facts.is_config_only)
+            row = replace(row, way=DrillMethod.UNKNOWN, obstacles=obstacles, is_unprotected=cluster.is_config_only)
         elif row.way is DrillMethod.NONE and guest.vmid in lost_backups:
             reasons = loss.describe([lost_backups[guest.vmid][1].storage])
             row = replace(row, obstacles=(*row.obstacles, *(f"backup {reason}" for reason in reasons)))
-        if facts.is_config_only:
-            yield _without_times(facts.replication, row)
+        if cluster.is_config_only:
+            yield _without_times(cluster.replication, row)
         elif row.way in (DrillMethod.NONE, DrillMethod.UNKNOWN):
             yield row
         else:
@@ -265,23 +267,23 @@ def _without_times(view: ReplicationView, row: GuestDrill) -> GuestDrill:
     return replace(row, recovery_seconds=None)
 
 
-def _restored_row(facts: Cluster, guest: Guest, source: BackupSource) -> GuestDrill:
-    obstacles, resources = tuple(restore_obstacles(facts, guest, source)), facts.ha.resources.or_none
+def _restored_row(cluster: Cluster, guest: Guest, source: BackupSource) -> GuestDrill:
+    obstacles, resources = tuple(restore_obstacles(cluster, guest, source)), cluster.ha.resources.or_none
     row = GuestDrill(guest.vmid, guest.name or "", guest.node, DrillMethod.BACKUP, obstacles=obstacles)
     if (backup := source.newest) is None:
         return row
     if not obstacles and resources is not None and guest.conf is not None:
         resource = resources.get(sid_of(guest))
         row = replace(
-            row, start=starts_after_node_failure(facts, guest, (resource.state or "started") if resource else "")
+            row, start=starts_after_node_failure(cluster, guest, (resource.state or "started") if resource else "")
         )
     seconds = estimated_restore_seconds(backup.size)
     return replace(row, target=source.readers[0], moment=backup.taken, backup=backup.volid, recovery_seconds=seconds)
 
 
-def _start_times(facts: Cluster, going: Sequence[Relocated]) -> dict[int, tuple[Relocated, int]]:
+def _start_times(cluster: Cluster, going: Sequence[Relocated]) -> dict[int, tuple[Relocated, int]]:
     """Return the guests that a failover moves, in start order, each with the seconds until it is started."""
-    timers = cluster_timers(facts)
+    timers = cluster_timers(cluster)
     seconds = round(timers.node_loss if timers else 0) + _CONFIRM_AND_MOVE_SECONDS
     times: dict[int, tuple[Relocated, int]] = {}
     started: Counter[str] = Counter()
@@ -294,7 +296,7 @@ def _start_times(facts: Cluster, going: Sequence[Relocated]) -> dict[int, tuple[
 
 
 def _unmoved_guest_row(
-    facts: Cluster,
+    cluster: Cluster,
     row: GuestDrill,
     guest_needs: Needs,
     not_moved: NotMoved,
@@ -303,13 +305,13 @@ def _unmoved_guest_row(
     others: Sequence[TargetNode],
 ) -> GuestDrill:
     """Return the row of a guest that a failover does not move, because HA manages it or because it is blocked."""
-    now = cluster_time(facts)
+    now = cluster_time(cluster)
     if prediction is not None and prediction.fate is OutcomeKind.RECOVERED and prediction.target:
-        replica = target_node(facts, prediction.target).replica(guest_needs, now=now)
+        replica = target_node(cluster, prediction.target).replica(guest_needs, now=now)
         if not (guest_needs.node_bound or replica.problem or not_moved.risks):
             moment = replica.synced_at
             # The report on a saved configuration says once that the hardware of the nodes is unknown.
-            is_start_known = facts.is_config_only or not prediction.unknown
+            is_start_known = cluster.is_config_only or not prediction.unknown
             row = replace(row, start=prediction.runs if is_start_known else None)
             return replace(
                 row, way=DrillMethod.HA, target=prediction.target, moment=moment, recovery_seconds=ha_seconds
@@ -325,7 +327,7 @@ def _unmoved_guest_row(
     complete = [(copy.synced_at, name) for copy, name in replicas if not copy.problem]
     if guest_needs.node_bound or (guest_needs.disks and not complete):
         # A node that was not read may have a replica.
-        unread = set() if facts.is_config_only else set(nodes_with_unread_pools(facts)) - {row.node}
+        unread = set() if cluster.is_config_only else set(nodes_with_unread_pools(cluster)) - {row.node}
         pools_unknown = not guest_needs.node_bound and bool(unread)
         reasons = guest_needs.node_bound or (
             "some ZFS pools could not be read" if pools_unknown else "no other node has a replica",

@@ -33,56 +33,56 @@ class BackupSource:
 
 
 def remaining_backups(
-    facts: Cluster, node: str, foreign_storages: Collection[str], loss: StorageLoss
+    cluster: Cluster, node: str, foreign_storages: Collection[str], loss: StorageLoss
 ) -> dict[int, BackupSource]:
     """Return the best backup by VMID. A backup on a doubtful storage counts only if there is no other."""
     excluded = loss.lost.union(foreign_storages)
-    if facts.is_config_only:
+    if cluster.is_config_only:
         # Neither the backup nor its storage would be known to exist.
-        return _job_targets(facts, node, excluded | loss.doubtful)
-    backups = _listed_backups(facts, node, excluded)
+        return _job_targets(cluster, node, excluded | loss.doubtful)
+    backups = _listed_backups(cluster, node, excluded)
     if loss.doubtful:
-        backups |= _listed_backups(facts, node, excluded | loss.doubtful)
+        backups |= _listed_backups(cluster, node, excluded | loss.doubtful)
     return backups
 
 
-def _listed_backups(facts: Cluster, node: str, excluded: Collection[str]) -> dict[int, BackupSource]:
-    newest = newest_backups(facts, excluded_node=node, excluded_storages=excluded)
+def _listed_backups(cluster: Cluster, node: str, excluded: Collection[str]) -> dict[int, BackupSource]:
+    newest = newest_backups(cluster, excluded_node=node, excluded_storages=excluded)
     return {
         vmid: BackupSource(point.storage, tuple(name for name in point.nodes if name != node), point)
         for vmid, (_, point) in newest.items()
     }
 
 
-def _job_targets(facts: Cluster, node: str, excluded: Collection[str]) -> dict[int, BackupSource]:
-    others = [peer.name for peer in facts.membership.peers if peer.name != node]
+def _job_targets(cluster: Cluster, node: str, excluded: Collection[str]) -> dict[int, BackupSource]:
+    others = [peer.name for peer in cluster.membership.peers if peer.name != node]
     sources = {}
-    for storage in facts.storages.or_else({}).values():
+    for storage in cluster.storages.or_else({}).values():
         readers = tuple(name for name in others if not storage.nodes or name in storage.nodes)
         if readers and is_shared(storage) and storage.id not in excluded:
             problem = f"backup storage {storage.id} is disabled" if storage.disabled else ""
             sources[storage.id] = BackupSource(storage.id, readers, problem=problem)
     return {
         vmid: min(used, key=lambda source: (source.problem, source.storage))
-        for vmid, coverage in job_coverage(facts).items()
+        for vmid, coverage in job_coverage(cluster).items()
         if (used := [sources[job.storage] for job in coverage.active if job.storage in sources])
     }
 
 
-def why_backups_are_unknown(facts: Cluster, guest: Guest, loss: StorageLoss) -> tuple[str, ...]:
+def why_backups_are_unknown(cluster: Cluster, guest: Guest, loss: StorageLoss) -> tuple[str, ...]:
     """Return why a guest without a remaining backup is not known to be lost; empty if all backups were listed."""
-    if not facts.is_config_only:
-        listings = (node.get(BACKUPS) for node in facts.nodes if node.name != guest.node)
+    if not cluster.is_config_only:
+        listings = (node.get(BACKUPS) for node in cluster.nodes if node.name != guest.node)
         is_complete = all(listing and listing.or_none and not listing.value.unread for listing in listings)
         return () if is_complete else ("some backup storages could not be read",)
     # A manual backup may exist, or a directory that is copied elsewhere.
-    coverage = job_coverage(facts)[guest.vmid]
+    coverage = job_coverage(cluster)[guest.vmid]
     lost = [f"backup {reason}" for reason in loss.describe({job.storage for job in coverage.active})]
     no_job = "no backup job saves the guest to shared storage" if coverage.certain else "the backup jobs are unknown"
     return (*lost, *coverage.problems) or (no_job,)
 
 
-def restore_obstacles(facts: Cluster, guest: Guest, backup: BackupSource) -> Iterator[str]:
+def restore_obstacles(cluster: Cluster, guest: Guest, backup: BackupSource) -> Iterator[str]:
     """Yield what a restore would lack after the loss of the guest's node, judged by its present configuration."""
     skipped = disks_outside_backup(guest)
     if skipped:
@@ -95,4 +95,4 @@ def restore_obstacles(facts: Cluster, guest: Guest, backup: BackupSource) -> Ite
     if backup.newest and backup.newest.verification is Verification.FAILED:
         yield "the newest backup has failed its verification"
     # A restore can choose other storages.
-    yield from start_obstacles(facts, guest, backup.readers, Need.STORAGE, Need.KEY)
+    yield from start_obstacles(cluster, guest, backup.readers, Need.STORAGE, Need.KEY)

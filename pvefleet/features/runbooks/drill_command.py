@@ -61,21 +61,23 @@ def run_drill(
         where = "corosync.conf" if is_config_only else "hosts.toml"
         raise UsageError(f"--lost: {where} has no node {lost} in this cluster", hint=unknown_node_hint(lost, names))
     require_cluster(fleet, _standalone_command(fleet))
-    facts = fleet.facts(*analysis.DRILL_SECTIONS, *([BACKUP_JOBS] if is_config_only else []))
+    cluster = fleet.facts(*analysis.DRILL_SECTIONS, *([BACKUP_JOBS] if is_config_only else []))
     proofs = {}
     if fleet.nodes:
         # Do not wait a second time for nodes that have just failed to respond.
         responding = tuple(
-            node for node in fleet.nodes if any(responder.name == node.name for responder in facts.responding_nodes)
+            node for node in fleet.nodes if any(responder.name == node.name for responder in cluster.responding_nodes)
         )
-        proofs = last_rehearsals(fleet.environment, facts.fingerprint)
+        proofs = last_rehearsals(fleet.environment, cluster.fingerprint)
         for vmid, failover in last_failovers(
             journal_copies.read_runs(run_context_for(replace(fleet, nodes=responding))).runs
         ).items():
             known = proofs.get(vmid, failover)
             proofs[vmid] = replace(known, at=max(known.at, failover.at))
     objectives = analysis.Objectives(fleet.policy.rpo_seconds, fleet.policy.rto_seconds)
-    return analysis.predict_recovery(facts, key, objectives, proofs, {table.backups for table in fleet.standby_tables})
+    return analysis.predict_recovery(
+        cluster, key, objectives, proofs, {table.backups for table in fleet.standby_tables}
+    )
 
 
 def _standalone_command(fleet: Fleet) -> str:

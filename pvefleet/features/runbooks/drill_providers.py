@@ -55,13 +55,13 @@ class StorageLoss:
 
 
 def drill_with_providers(
-    facts: Cluster, node: str, predict: Callable[[StorageLoss], Iterable[GuestDrill]]
+    cluster: Cluster, node: str, predict: Callable[[StorageLoss], Iterable[GuestDrill]]
 ) -> list[GuestDrill]:
     """Return the rows that *predict* yields for the loss of *node*.
 
     A storage returns if the guest that provides it is recovered, so the prediction is repeated with that knowledge.
     """
-    outage = outage_of(facts, nodes=(node,))
+    outage = outage_of(cluster, nodes=(node,))
     # A provider on another node has only lost its own storage, and has no row that says whether it returns.
     certain = frozenset(
         name for name, provider in outage.storages.items() if provider.is_certain and provider.node == node

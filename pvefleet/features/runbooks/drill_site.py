@@ -43,7 +43,7 @@ _LOCATION = ("server", "port", "datastore", "namespace", "export", "share", "sub
 
 
 def predict_site_recovery(
-    facts: Cluster,
+    cluster: Cluster,
     options: RestoreOptions,
     search: tuple[Cluster, Choice] | None,
     source_guests: Cluster | None,
@@ -52,15 +52,15 @@ def predict_site_recovery(
     """Return the drill for the loss of the cluster ``options.source``.
 
     Args:
-        facts: the standby, with the sections that a restore reads and RESTORE_TESTS.
+        cluster: the standby, with the sections that a restore reads and RESTORE_TESTS.
         search: the result of ``find_backups``; None if the standby could not be searched.
         source_guests: the other cluster, from its nodes or its configuration backup; None if it is unknown.
         objectives: those of the other cluster.
     """
-    site = _SiteDrill(facts, options, source_guests, objectives)
+    site = _SiteDrill(cluster, options, source_guests, objectives)
     rows = site.predict(search)
     return DrillReport(
-        **common_fields(facts, site.findings),
+        **common_fields(cluster, site.findings),
         lost=site.source.source,
         rpo_seconds=objectives.backup_rpo_seconds,
         rto_seconds=None,
@@ -82,19 +82,19 @@ class _SiteDrill:
 
     def __init__(
         self,
-        facts: Cluster,
+        cluster: Cluster,
         options: RestoreOptions,
         source_guests: Cluster | None,
         objectives: GuestObjectives,
     ) -> None:
         assert options.source is not None
-        self._facts, self._options, self._rpo = facts, options, objectives.backup_rpo_seconds
-        self.source, self._view = options.source, facts.replication
+        self._facts, self._options, self._rpo = cluster, options, objectives.backup_rpo_seconds
+        self.source, self._view = options.source, cluster.replication
         self._is_source_known = source_guests is not None
         self._guests = source_guests.guests_by_vmid if source_guests else {}
         self._omitted = _guests_without_objective(source_guests, objectives.backup_exempt) if source_guests else set()
         self._names: dict[str, PlaceholderValue] = {
-            "here": facts.cluster,
+            "here": cluster.name,
             "site": self.source.source,
             "storage": self.source.backups,
             "source": options.source_arguments,
@@ -274,10 +274,10 @@ def _location(storages: Mapping[str, Storage], name: str) -> tuple[str | None, .
     return (storage.type, storage.get("content-dirs"), *map(storage.get, keys))
 
 
-def _standby_findings(facts: Cluster) -> Iterator[Finding]:
-    yield from unreachable_node_findings(facts, facts.membership)
-    yield from drill.unread_findings(facts)
-    for node in facts.responding_nodes:
+def _standby_findings(cluster: Cluster) -> Iterator[Finding]:
+    yield from unreachable_node_findings(cluster, cluster.membership)
+    yield from drill.unread_findings(cluster)
+    for node in cluster.responding_nodes:
         yield from unread_source_findings(node, (node[BACKUP_JOBS],))
 
 

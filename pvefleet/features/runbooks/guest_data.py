@@ -22,24 +22,24 @@ def disk_storage(conf: GuestConf, storages: Collection[str]) -> str:
 
 
 @cached_per_facts
-def zfs_volumes(facts: Cluster) -> Mapping[int, Sequence[tuple[str, str, str]]]:
+def zfs_volumes(cluster: Cluster) -> Mapping[int, Sequence[tuple[str, str, str]]]:
     """Return the node, parent dataset and name of each volume by VMID, except base images, which clones refer to."""
     volumes: dict[int, list[tuple[str, str, str]]] = {}
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         for dataset in node.zfs_datasets.or_else(()):
             if match := _GUEST_VOLUME.fullmatch(dataset.name):
                 volumes.setdefault(int(match["vmid"]), []).append((node.name, match["parent"], match["name"]))
     return volumes
 
 
-def backup_to_restore(facts: Cluster, vmid: int, preferred_node: str) -> tuple[str, str]:
+def backup_to_restore(cluster: Cluster, vmid: int, preferred_node: str) -> tuple[str, str]:
     """Return a node that can read the guest's newest backup, and that backup's volume ID; empty without a backup."""
-    if vmid not in _newest_backups(facts):
+    if vmid not in _newest_backups(cluster):
         return "", ""
-    node, point = _newest_backups(facts)[vmid]
+    node, point = _newest_backups(cluster)[vmid]
     return (preferred_node if preferred_node in point.nodes else node), point.volid
 
 
-def deleted_vmids(facts: Cluster) -> list[int]:
+def deleted_vmids(cluster: Cluster) -> list[int]:
     """Return the VMIDs that have a backup, but no configuration on any node."""
-    return sorted(_newest_backups(facts).keys() - {guest.vmid for guest in facts.guests})
+    return sorted(_newest_backups(cluster).keys() - {guest.vmid for guest in cluster.guests})

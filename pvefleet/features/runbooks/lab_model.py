@@ -46,19 +46,19 @@ class LabModel:
     differences: tuple[str, ...]
 
 
-def model_lab(facts: Cluster) -> LabModel:
-    """Return a lab that models the cluster with all nodes up. *facts* must have the sections that a runbook reads."""
-    record, replication = facts.corosync_conf, facts.replication
+def model_lab(cluster: Cluster) -> LabModel:
+    """Return a lab that models the cluster with all nodes up. The facts must have the sections that a runbook reads."""
+    record, replication = cluster.corosync_conf, cluster.replication
     if record is None or not replication.storages.is_read:
         message = "cannot build the lab: corosync.conf or storage.cfg could not be read from any node"
         raise Refused(message, hint=pvefleet_step("check the cluster", TaskCall("cluster.status")))
-    names = facts.names
-    pve_names = {peer.name: names.in_cluster(peer.name) for peer in facts.membership.peers}
+    names = cluster.names
+    pve_names = {peer.name: names.in_cluster(peer.name) for peer in cluster.membership.peers}
     first, links = (
         next(iter(pve_names.values())),
         len({link for node in record.conf.nodes for link, _ in node.addresses}),
     )
-    guests = [guest for guest in facts.guests if guest.outside is None and guest.node in pve_names and guest.conf]
+    guests = [guest for guest in cluster.guests if guest.outside is None and guest.node in pve_names and guest.conf]
     storages = "".join(_storage_section(storage) for storage in replication.storages.value.values())
     orders: list[LabRequest] = [("shell", first, "cat >/etc/pve/storage.cfg", storages)]
     orders += [("qdevice",)] if record.conf.qdevice else []
@@ -76,18 +76,18 @@ def model_lab(facts: Cluster) -> LabModel:
             for text in (shlex.join((*create, *schedule)), _REPLICATE.format(job=job.id))
         ]
         orders += [("shell", first, f"pvesr disable {job.id}")] if job.disabled else []
-    ha = facts.ha
+    ha = cluster.ha
     orders += [
         ("shell", first, f"cat >/etc/pve/ha/{name}.cfg", text)
         for name, text in _ha_files(ha, pve_names).items()
         if text
     ]
-    oldest = min((pve_release(node)[:2] for node in facts.responding_nodes if pve_release(node)), default=(9, 2))
+    oldest = min((pve_release(node)[:2] for node in cluster.responding_nodes if pve_release(node)), default=(9, 2))
     pve = "8" if oldest < (9,) else "9.0" if oldest < (9, 2) else "9.2" if oldest < (9, 3) else "9.3"
     spec = {
         "nodes": len(pve_names),
         "names": list(pve_names.values()),
-        "cluster": facts.cluster,
+        "cluster": cluster.name,
         "links": min(links, _MAX_LINKS),
     }
     differences = [
@@ -95,7 +95,7 @@ def model_lab(facts: Cluster) -> LabModel:
         *([f"the lab has {_MAX_LINKS} corosync links instead of {links}"] if links > _MAX_LINKS else []),
     ]
     differences += ["each node has one vote"] if any(node.votes != 1 for node in record.conf.nodes) else []
-    if osds := _osds_per_node(facts):
+    if osds := _osds_per_node(cluster):
         spec["ceph"] = osds
         differences.append(
             f"Ceph has {count(osds, 'OSD')} on each node, numbered from 0, monitors on up to three nodes, and one pool;"
@@ -104,10 +104,10 @@ def model_lab(facts: Cluster) -> LabModel:
     return LabModel(spec | {"pve": pve, "guests": 0}, tuple(orders), tuple(differences))
 
 
-def _osds_per_node(facts: Cluster) -> int:
+def _osds_per_node(cluster: Cluster) -> int:
     """Return the number of OSDs for each node of the lab, or 0 if the cluster has no Ceph."""
-    names = [node.name for node in facts.responding_nodes if ceph_health.runs_ceph_daemons(facts, node.name)]
-    counts = [len(daemons.osds) for name in names if (daemons := ceph_health.ceph_daemons_of(facts, name))]
+    names = [node.name for node in cluster.responding_nodes if ceph_health.runs_ceph_daemons(cluster, node.name)]
+    counts = [len(daemons.osds) for name in names if (daemons := ceph_health.ceph_daemons_of(cluster, name))]
     return min(_MAX_OSDS, max(1, *counts)) if counts else 0
 
 

@@ -36,9 +36,9 @@ def list_runbooks(fleet: Fleet, language: str) -> RunbookListReport:
     """Return all runbooks. The runbooks that match the current findings come first."""
     language = wizard_language(fleet, language)
     files = [in_language(versions, language) for versions in library(fleet.environment).values()]
-    facts, check = run_checks(fleet)
-    values = values_with_sites(fleet, facts)
-    findings = sort_by_severity((*check.findings, *site_findings(fleet, facts)))
+    cluster, check = run_checks(fleet)
+    values = values_with_sites(fleet, cluster)
+    findings = sort_by_severity((*check.findings, *site_findings(fleet, cluster)))
     rows, unreadable = [], []
     for file in files:
         try:
@@ -47,7 +47,7 @@ def list_runbooks(fleet: Fleet, language: str) -> RunbookListReport:
         except UsageError as error:
             unreadable.append(error.message)
     ranked = tuple(row for _rank, row in sorted(rows, key=lambda pair: (pair[0], not pair[1].own)))
-    return RunbookListReport(**common_fields(facts, check.findings), runbooks=ranked, unreadable=tuple(unreadable))
+    return RunbookListReport(**common_fields(cluster, check.findings), runbooks=ranked, unreadable=tuple(unreadable))
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,12 +157,12 @@ def load_runbook_context(fleet: Fleet, name: str, settings: Sequence[str], langu
     runbook = in_language(named(fleet.environment, name), wizard_language(fleet, language)).read()
     given = parse_settings(settings)
     sections = (ZFS, *([BACKUPS] if ".backup" in repr(runbook) else []))
-    facts, check = run_checks(fleet, *sections)
-    if not fleet.replay and unread_findings(runbook, given, facts):
+    cluster, check = run_checks(fleet, *sections)
+    if not fleet.replay and unread_findings(runbook, given, cluster):
         # On a busy node, a single timeout is common.
-        facts, check = run_checks(fleet, *sections)
-    templates = templates_for(runbook, values_with_sites(fleet, facts), translator(runbook.language))
-    return RunbookContext(runbook, given, facts, check.findings, templates)
+        cluster, check = run_checks(fleet, *sections)
+    templates = templates_for(runbook, values_with_sites(fleet, cluster), translator(runbook.language))
+    return RunbookContext(runbook, given, cluster, check.findings, templates)
 
 
 def show_runbook(

@@ -48,17 +48,17 @@ def values_with_sites(fleet: Fleet, facts: Cluster) -> dict[str, Any]:
     return values
 
 
-def site_findings(fleet: Fleet, facts: Cluster) -> Iterator[Finding]:
+def site_findings(fleet: Fleet, cluster: Cluster) -> Iterator[Finding]:
     """Yield the findings about a site that does not respond, and about the guests that were taken over from one."""
     is_live = not (fleet.replay or fleet.offline)
-    standbys = other_clusters.read_standbys(fleet) if is_live and is_silent(facts) else ()
-    if not any(taken_over_guests(standby, facts.cluster) for standby in standbys):
-        yield from standby_findings(facts, fleet.standby_names)
-    if not (is_live and facts.responding_nodes):
+    standbys = other_clusters.read_standbys(fleet) if is_live and is_silent(cluster) else ()
+    if not any(taken_over_guests(standby, cluster.name) for standby in standbys):
+        yield from standby_findings(cluster, fleet.standby_names)
+    if not (is_live and cluster.responding_nodes):
         return
-    sources, linked = [table.source for table in fleet.standby_tables], linked_sites(facts)
+    sources, linked = [table.source for table in fleet.standby_tables], linked_sites(cluster)
     others = other_clusters.read_other_clusters(fleet, sorted({*sources, *linked}))
-    findings = list(other_site_findings(replace(facts, other_clusters=others))) if linked else []
+    findings = list(other_site_findings(replace(cluster, other_clusters=others))) if linked else []
     taken_over = {finding.subject for finding in findings if finding.code == GUESTS_TAKEN_OVER}
     # The old site reports guests that run at both sites too, but only the standby can return them.
     yield from findings if taken_over else ()
@@ -68,7 +68,7 @@ def site_findings(fleet: Fleet, facts: Cluster) -> Iterator[Finding]:
 
 
 def _read_restores(
-    fleet: Fleet, facts: Cluster, values: Mapping[str, Any], site: str, query: SiteQuery
+    fleet: Fleet, cluster: Cluster, values: Mapping[str, Any], site: str, query: SiteQuery
 ) -> SiteRestores:
     source = parse_source(
         fleet,
@@ -79,7 +79,7 @@ def _read_restores(
         config_backup=query.config_backup,
     )
     assert source is not None
-    choice, recorded = _choose_backups(fleet, facts, source, query), site_values.recorded_guests(facts, site)
+    choice, recorded = _choose_backups(fleet, cluster, source, query), site_values.recorded_guests(cluster, site)
     nodes, own = {node.name: node for node in values["nodes"]}, {guest.id: guest for guest in values["guests"]}
     guests = {}
     for backup in choice.backups:
@@ -102,9 +102,9 @@ def _read_restores(
     return SiteRestores([replace(guest, _originals=originals) for guest in ordered], problems)
 
 
-def _choose_backups(fleet: Fleet, facts: Cluster, source: Standby, query: SiteQuery) -> Choice:
+def _choose_backups(fleet: Fleet, cluster: Cluster, source: Standby, query: SiteQuery) -> Choice:
     """Return the backups that ``guest.restore --from`` would choose now, without the mappings."""
-    if fleet.replay or fleet.offline or not facts.responding_nodes:
+    if fleet.replay or fleet.offline or not cluster.responding_nodes:
         return Choice()
     named = sorted(query.vmids) if query.only_named else []
     options = RestoreOptions(",".join(map(str, named)) or "@all", source=source)
@@ -126,8 +126,8 @@ def _choose_backups(fleet: Fleet, facts: Cluster, source: Standby, query: SiteQu
 def _read_originals(fleet: Fleet, site: str) -> dict[str, GuestValue]:
     """Return the guests of *site* by VMID, or none unless the volumes and jobs of all its nodes are known."""
     other = fleet.other_cluster(site)
-    facts = other.facts(*checked_sections(), ZFS) if other else None
-    if other is None or facts is None or unread_config_files(facts) or nodes_with_unread_pools(facts):
+    cluster = other.facts(*checked_sections(), ZFS) if other else None
+    if other is None or cluster is None or unread_config_files(cluster) or nodes_with_unread_pools(cluster):
         return {}
-    values: dict[str, Any] = cluster_values(facts, other.entries)
+    values: dict[str, Any] = cluster_values(cluster, other.entries)
     return {guest.id: guest for guest in values["guests"]}

@@ -150,11 +150,11 @@ def _items(text: str) -> tuple[str, ...]:
     return () if text == NONE else tuple(item.strip() for item in text.split(","))
 
 
-def site_value(facts: Cluster, table: Standby, entries: Sequence[NodeEntry]) -> SiteValue:
-    """Return the cluster ``table.source``, whose nodes are *entries*. *facts* are those of this cluster."""
-    taken, held = recorded_guests(facts, table.source), held_guests(facts).or_else({})
-    running = other_site.SiteGuests(facts).by_vmid if taken else {}
-    records = other_site.takeover_records(facts).or_else({})
+def site_value(cluster: Cluster, table: Standby, entries: Sequence[NodeEntry]) -> SiteValue:
+    """Return the cluster ``table.source``, whose nodes are *entries*. The facts are those of this cluster."""
+    taken, held = recorded_guests(cluster, table.source), held_guests(cluster).or_else({})
+    running = other_site.SiteGuests(cluster).by_vmid if taken else {}
+    records = other_site.takeover_records(cluster).or_else({})
     storages = {records[guest.vmid].backup.partition(":")[0] for guest in taken.values()}
     # A held guest has not run since its restore, or has been returned already. Its data is outdated in both cases.
     current = {
@@ -171,9 +171,9 @@ def site_value(facts: Cluster, table: Standby, entries: Sequence[NodeEntry]) -> 
     )
 
 
-def recorded_guests(facts: Cluster, site: str) -> dict[int, Guest]:
+def recorded_guests(cluster: Cluster, site: str) -> dict[int, Guest]:
     """Return the guests that have a record of their takeover from *site*, by their VMID there."""
-    records = ((other_site.takeover_of(facts, guest), guest) for guest in facts.guests)
+    records = ((other_site.takeover_of(cluster, guest), guest) for guest in cluster.guests)
     return {record.source_vmid: guest for record, guest in records if record and record.source == site and guest.conf}
 
 

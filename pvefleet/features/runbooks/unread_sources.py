@@ -39,29 +39,29 @@ _NAME = re.compile(r"""(\bjob\.|[."'])?\b([a-z_]+)""")
 _NO_ANSWER = (ProblemKind.TIMED_OUT, ProblemKind.NOT_READ)
 
 
-def unread_findings(runbook: Runbook, given: Collection[str], facts: Cluster) -> tuple[Finding, ...]:
+def unread_findings(runbook: Runbook, given: Collection[str], cluster: Cluster) -> tuple[Finding, ...]:
     """Return a finding for each failed source that the runbook depends on. *given* are the parameters that are set."""
     used = _used_names(runbook, given)
     findings: dict[_Failure, Finding] = {}
     for kind, failures, names in _DEPENDENCIES:
-        if facts.responding_nodes and not used.isdisjoint(names.split()):
-            for node, text in failures(facts):
+        if cluster.responding_nodes and not used.isdisjoint(names.split()):
+            for node, text in failures(cluster):
                 findings.setdefault((node, text), kind.finding(node, text))
     return tuple(findings.values())
 
 
-def timeout_findings(facts: Cluster) -> tuple[Finding, ...]:
+def timeout_findings(cluster: Cluster) -> tuple[Finding, ...]:
     """Return a finding for every source that timed out. Any of them may hide the finding that sets a parameter."""
     failures = (
-        failure for node in facts.responding_nodes for failure in _failed(node, _observations(node), _NO_ANSWER[:1])
+        failure for node in cluster.responding_nodes for failure in _failed(node, _observations(node), _NO_ANSWER[:1])
     )
     return tuple(RUNBOOK_SOURCE_UNREAD.finding(node, text) for node, text in dict.fromkeys(failures))
 
 
-def placement_failures(facts: Cluster) -> Iterator[_Failure]:
+def placement_failures(cluster: Cluster) -> Iterator[_Failure]:
     """Yield the failed sources that decide whether a node can take a guest."""
-    members = facts.membership
-    for node in facts.nodes:
+    members = cluster.membership
+    for node in cluster.nodes:
         if not node.responded:
             if node.error and members.seen_by(node.name):
                 yield node.name, f"{node.name} is a cluster member but could not be read: {node.error.message}"
@@ -121,15 +121,15 @@ def _failed(
 
 def _on_every_node(source: Callable[[ClusterNode], Seen[Any] | None]) -> _Failures:
     """Return the failures of a source that each node has to provide for itself."""
-    return lambda facts: (failure for node in facts.responding_nodes for failure in _failed(node, (source(node),)))
+    return lambda cluster: (failure for node in cluster.responding_nodes for failure in _failed(node, (source(node),)))
 
 
 def _on_any_node(source: Callable[[ClusterNode], Seen[Any] | None]) -> _Failures:
     """Return the failures of a file in /etc/pve. One copy from the main partition is enough."""
 
-    def failures(facts: Cluster) -> Iterable[_Failure]:
-        main = facts.membership.main
-        nodes = [node for node in facts.responding_nodes if main is None or node.name in main.viewers]
+    def failures(cluster: Cluster) -> Iterable[_Failure]:
+        main = cluster.membership.main
+        nodes = [node for node in cluster.responding_nodes if main is None or node.name in main.viewers]
         if any((seen := source(node)) and seen.problem is None for node in nodes):
             return ()
         return [failure for node in nodes for failure in _failed(node, (source(node),))][:1]
@@ -145,43 +145,43 @@ def _ha_file(name: str) -> _Failures:
     return _on_any_node(source)
 
 
-def _quorum_states(facts: Cluster) -> Iterator[_Failure]:
-    for node in facts.responding_nodes:
+def _quorum_states(cluster: Cluster) -> Iterator[_Failure]:
+    for node in cluster.responding_nodes:
         yield from _failed(node, (node.quorum,), _NO_ANSWER)
 
 
-def _membership(facts: Cluster) -> Iterable[_Failure]:
-    return () if facts.membership.partitions else _quorum_states(facts)
+def _membership(cluster: Cluster) -> Iterable[_Failure]:
+    return () if cluster.membership.partitions else _quorum_states(cluster)
 
 
-def _corosync_conf(facts: Cluster) -> Iterator[_Failure]:
-    if facts.corosync_conf is None:
-        for node in facts.responding_nodes:
+def _corosync_conf(cluster: Cluster) -> Iterator[_Failure]:
+    if cluster.corosync_conf is None:
+        for node in cluster.responding_nodes:
             yield from _failed(node, (node.conf_cluster_file, node.conf_running_file))
 
 
-def _single_configs(facts: Cluster) -> Iterator[_Failure]:
-    for guest in facts.guests:
+def _single_configs(cluster: Cluster) -> Iterator[_Failure]:
+    for guest in cluster.guests:
         if guest.conf is None and guest.problem:
             yield guest.node, f"cannot read the configuration of guest {guest.vmid}: {guest.problem}"
 
 
-def _guest_states(facts: Cluster) -> Iterator[_Failure]:
-    guests = facts.guests
+def _guest_states(cluster: Cluster) -> Iterator[_Failure]:
+    guests = cluster.guests
     owners = {guest.node for guest in guests if guest.state is GuestState.UNKNOWN and not guest.owner_down}
-    for node in facts.nodes:
+    for node in cluster.nodes:
         if node.name in owners:
             yield from _failed(node, (node.local_guests, node.guest_processes))
 
 
-def _ceph_in_use(facts: Cluster) -> Iterable[_Failure]:
-    daemons = (node[CEPH].daemons.or_none for node in facts.responding_nodes if node.has(CEPH))
-    return () if any(node_daemons and node_daemons.osds for node_daemons in daemons) else _ceph_daemons(facts)
+def _ceph_in_use(cluster: Cluster) -> Iterable[_Failure]:
+    daemons = (node[CEPH].daemons.or_none for node in cluster.responding_nodes if node.has(CEPH))
+    return () if any(node_daemons and node_daemons.osds for node_daemons in daemons) else _ceph_daemons(cluster)
 
 
-def _ceph_tree(facts: Cluster) -> Iterable[_Failure]:
+def _ceph_tree(cluster: Cluster) -> Iterable[_Failure]:
     """Only the CRUSH map has the OSDs of an offline node. Without monitor quorum, a finding reports the silence."""
-    queried = [(node, node[CEPH]) for node in facts.responding_nodes if node.has(CEPH) and node[CEPH].status]
+    queried = [(node, node[CEPH]) for node in cluster.responding_nodes if node.has(CEPH) and node[CEPH].status]
     if any(ceph.hosts and ceph.hosts.is_read for _, ceph in queried):
         return ()
     # Without /etc/pve, Ceph is not queried at all.
@@ -193,15 +193,15 @@ def _ceph_tree(facts: Cluster) -> Iterable[_Failure]:
     return [failure for node, hosts in unexplained for failure in _failed(node, (hosts,))][:1]
 
 
-def _backups(facts: Cluster) -> Iterator[_Failure]:
-    for node in facts.responding_nodes:
+def _backups(cluster: Cluster) -> Iterator[_Failure]:
+    for node in cluster.responding_nodes:
         yield from _failed(node, (node.get(BACKUPS),))
         for storage in node[BACKUPS].value.unread if node[BACKUPS].or_none else ():
             yield node.name, f"cannot list the backups on storage {storage} from {node.name}"
 
 
-def _job_states(facts: Cluster) -> Iterator[_Failure]:
-    for node in facts.responding_nodes:
+def _job_states(cluster: Cluster) -> Iterator[_Failure]:
+    for node in cluster.responding_nodes:
         if node.has(REPLICATION):
             yield from _failed(node, (node[REPLICATION].states, node[REPLICATION].held))
 

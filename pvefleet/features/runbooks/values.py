@@ -236,34 +236,34 @@ class VolumeValue:
         return f"{self.parent}/{self.name}"
 
 
-def nodes_with_unread_pools(facts: Cluster) -> tuple[str, ...]:
+def nodes_with_unread_pools(cluster: Cluster) -> tuple[str, ...]:
     """Return the names of the nodes whose replicas are unknown."""
-    return tuple(node.name for node in facts.nodes if node.has_unknown_replicas)
+    return tuple(node.name for node in cluster.nodes if node.has_unknown_replicas)
 
 
-def unread_config_files(facts: Cluster) -> tuple[str, ...]:
+def unread_config_files(cluster: Cluster) -> tuple[str, ...]:
     """Return the files in /etc/pve that no node provided, and without which template values are wrongly empty."""
-    replication, ha = facts.replication, facts.ha
+    replication, ha = cluster.replication, cluster.ha
     shared = {
         "storage.cfg": replication.storages.or_none,
         "replication.cfg": replication.file,
         "ha/resources.cfg": ha.resources.or_none,
     }
-    guests = (guest for guest in facts.guests if guest.outside is None)
+    guests = (guest for guest in cluster.guests if guest.outside is None)
     files = shared | {f"{guest.vmid}.conf": guest.conf for guest in guests}
     return tuple(name for name, read in files.items() if read is None)
 
 
-def cluster_values(facts: Cluster, entries: Sequence[NodeEntry]) -> dict[str, object]:
+def cluster_values(cluster: Cluster, entries: Sequence[NodeEntry]) -> dict[str, object]:
     """Return the template values. They come from the facts where available, and otherwise from hosts.toml."""
-    members, record = facts.membership, facts.corosync_conf
-    nodes = {entry.name: _node(facts, entry) for entry in entries}
+    members, record = cluster.membership, cluster.corosync_conf
+    nodes = {entry.name: _node(cluster, entry) for entry in entries}
     by_partition = [name for partition in members.partitions for name in partition.viewers]
     ranked = sorted(nodes.values(), key=lambda node: ([*by_partition, node.name].index(node.name), not node.answers))
     for node in nodes.values():
         node.others = [other for other in ranked if other is not node]
-    guests = _guests(facts, nodes)
-    replication = facts.replication
+    guests = _guests(cluster, nodes)
+    replication = cluster.replication
     jobs = [
         JobValue(job.id, guests[job.guest], nodes[target], job.schedule or "*/15", not job.disabled)
         for job in replication.jobs
@@ -272,24 +272,24 @@ def cluster_values(facts: Cluster, entries: Sequence[NodeEntry]) -> dict[str, ob
     for job in jobs:
         job.guest.jobs.append(job)
         job.target.jobs.append(job)
-    absent = (node for node in facts.nodes if not node.responded or node.name in endangered_by_rejoin(facts))
+    absent = (node for node in cluster.nodes if not node.responded or node.name in endangered_by_rejoin(cluster))
     for offline in (node for node in absent if node.name in nodes):
-        vmids = (guest.job.guest for guest in displaced_guests(facts, offline.name) if not guest.new_job)
+        vmids = (guest.job.guest for guest in displaced_guests(cluster, offline.name) if not guest.new_job)
         nodes[offline.name].displaced = [guests[vmid] for vmid in dict.fromkeys(vmids) if vmid in guests]
-    for moved in moved_guests(facts):
+    for moved in moved_guests(cluster):
         if moved.home in nodes and moved.vmid in guests:
             rescued = guests[moved.vmid]
             rescued.rescue_stage, rescued.failed_over = moved.stage.name.lower(), moved.by_failover
             nodes[moved.home].rescued.append(rescued)
-    _add_ha_rules(facts, nodes, guests)
-    deleted = {vmid: _deleted_guest(facts, nodes, vmid) for vmid in deleted_vmids(facts)}
+    _add_ha_rules(cluster, nodes, guests)
+    deleted = {vmid: _deleted_guest(cluster, nodes, vmid) for vmid in deleted_vmids(cluster)}
     for vmid, guest in (guests | deleted).items():
-        guest.backup_node, guest.backup = backup_to_restore(facts, vmid, guest.node.name)
-        volumes = zfs_volumes(facts).get(vmid, ())
+        guest.backup_node, guest.backup = backup_to_restore(cluster, vmid, guest.node.name)
+        volumes = zfs_volumes(cluster).get(vmid, ())
         guest.volumes = [VolumeValue(nodes[node], parent, name) for node, parent, name in volumes if node in nodes]
-    releases = [version[:2] for node in facts.responding_nodes if (version := pve_release(node))]
+    releases = [version[:2] for node in cluster.responding_nodes if (version := pve_release(node))]
     return {
-        "cluster": cluster_name(facts),
+        "cluster": cluster_name(cluster),
         "nodes": list(nodes.values()),
         "through": ranked[0],
         "guests": list(guests.values()),
@@ -308,17 +308,17 @@ def cluster_values(facts: Cluster, entries: Sequence[NodeEntry]) -> dict[str, ob
     }
 
 
-def _deleted_guest(facts: Cluster, nodes: Mapping[str, NodeValue], vmid: int) -> GuestValue:
+def _deleted_guest(cluster: Cluster, nodes: Mapping[str, NodeValue], vmid: int) -> GuestValue:
     """Return a guest without a configuration. Its replication jobs may still exist."""
-    jobs = [job for job in facts.replication.jobs_of(vmid) if job.target in nodes]
-    last_nodes = (*(job.source or "" for job in jobs), backup_to_restore(facts, vmid, "")[0], *nodes)
+    jobs = [job for job in cluster.replication.jobs_of(vmid) if job.target in nodes]
+    last_nodes = (*(job.source or "" for job in jobs), backup_to_restore(cluster, vmid, "")[0], *nodes)
     guest = GuestValue(str(vmid), next(nodes[name] for name in last_nodes if name in nodes), exists=False)
     guest.jobs = [JobValue(job.id, guest, nodes[job.target], job.schedule or "*/15", not job.disabled) for job in jobs]
     return guest
 
 
-def _add_ha_rules(facts: Cluster, nodes: Mapping[str, NodeValue], guests: Mapping[int, GuestValue]) -> None:
-    ha, pve_names = facts.ha, {name: node.pve for name, node in nodes.items()}
+def _add_ha_rules(cluster: Cluster, nodes: Mapping[str, NodeValue], guests: Mapping[int, GuestValue]) -> None:
+    ha, pve_names = cluster.ha, {name: node.pve for name, node in nodes.items()}
     for node in nodes.values():
         node.ha_rules = list(rules_using_node(ha, node.name, pve_names))
     managed = {guest.sid: guest for guest in guests.values() if guest.ha}
@@ -327,9 +327,9 @@ def _add_ha_rules(facts: Cluster, nodes: Mapping[str, NodeValue], guests: Mappin
         guest.together = [managed[other] for other in sorted(together.get(sid, {sid})) if other in managed]
 
 
-def _node(facts: Cluster, entry: NodeEntry) -> NodeValue:
-    peer, daemons = facts.membership.by_name(entry.name), ceph_health.ceph_daemons_of(facts, entry.name)
-    members = facts.membership
+def _node(cluster: Cluster, entry: NodeEntry) -> NodeValue:
+    peer, daemons = cluster.membership.by_name(entry.name), ceph_health.ceph_daemons_of(cluster, entry.name)
+    members = cluster.membership
     partition = next((partition for partition in members.partitions if entry.name in partition.viewers), None)
     return NodeValue(
         name=entry.name,
@@ -338,19 +338,19 @@ def _node(facts: Cluster, entry: NodeEntry) -> NodeValue:
         links=dict(peer.addresses if peer else entry.links),
         bmc=str(entry.bmc.endpoint) if entry.bmc else "",
         votes=peer.votes if peer else 1,
-        answers=any(node.name == entry.name for node in facts.responding_nodes),
-        osds=tuple(sorted(osd for osd, host in ceph_health.osd_hosts(facts).items() if host == entry.name)),
+        answers=any(node.name == entry.name for node in cluster.responding_nodes),
+        osds=tuple(sorted(osd for osd, host in ceph_health.osd_hosts(cluster).items() if host == entry.name)),
         monitors=daemons.monitors if daemons else (),
         quorate=partition is not None and partition.quorate,
-        standalone=len(facts.nodes) == 1 and not members.peers,
+        standalone=len(cluster.nodes) == 1 and not members.peers,
         _partition=tuple(map(members.name_of, partition.members)) if partition and members.partitions[1:] else (),
     )
 
 
-def _guests(facts: Cluster, nodes: Mapping[str, NodeValue]) -> dict[int, GuestValue]:
+def _guests(cluster: Cluster, nodes: Mapping[str, NodeValue]) -> dict[int, GuestValue]:
     @cache
     def going(node: str) -> Mapping[int, Relocated]:
-        return {guest.vmid: guest for guest in decide_default_failover(facts, node).going}
+        return {guest.vmid: guest for guest in decide_default_failover(cluster, node).going}
 
     def failover(guest: Guest) -> str:
         if moved := going(guest.node).get(guest.vmid):
@@ -362,23 +362,23 @@ def _guests(facts: Cluster, nodes: Mapping[str, NodeValue]) -> dict[int, GuestVa
         return "" if value.ha or guest.vmid not in movable else next(usable, "")
 
     movable: set[int] = set()
-    failed = {node for node, _ in placement_failures(facts)}
-    uncertain = failed | {name for name in nodes_with_unread_pools(facts) if name in nodes and nodes[name].answers}
+    failed = {node for node, _ in placement_failures(cluster)}
+    uncertain = failed | {name for name in nodes_with_unread_pools(cluster) if name in nodes and nodes[name].answers}
 
-    predictions = cache(partial(predict_ha_guests, facts))
+    predictions = cache(partial(predict_ha_guests, cluster))
 
     def by_ha(guest: Guest) -> str:
         # A drain leaves a stopped guest in place, but a recovery also selects a node for it.
         prediction = predictions(guest.node, drained=guest.state is not GuestState.STOPPED).get(guest.vmid)
         return (prediction.target or "") if prediction else ""
 
-    ha = facts.ha
+    ha = cluster.ha
     resources = ha.resources.or_else({})
-    remembered = {node.name: last_seen_guests(facts, node.name) for node in facts.nodes if not node.responded}
-    storages = facts.storages.or_else({})
-    held = held_guests(facts).or_else({})
+    remembered = {node.name: last_seen_guests(cluster, node.name) for node in cluster.nodes if not node.responded}
+    storages = cluster.storages.or_else({})
+    held = held_guests(cluster).or_else({})
     values: dict[int, GuestValue] = {}
-    for guest in (guest for guest in facts.guests if guest.node in nodes and guest.outside is None):
+    for guest in (guest for guest in cluster.guests if guest.node in nodes and guest.outside is None):
         resource, conf = resources.get(sid_of(guest)), guest.conf
         last = remembered.get(guest.node, {}).get(guest.vmid)
         group = failback_group(ha, resource) if resource else None

@@ -94,17 +94,17 @@ class ApplySnapshots(Procedure[Premise]):
     def summary(self) -> str:
         return f"take the next {label_of(self.create.snapshot)} snapshots and prune the old ones"
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the findings of both parts without duplicates."""
-        yield from dict.fromkeys((*self.create.findings(facts), *self.prune.findings(facts)))
+        yield from dict.fromkeys((*self.create.findings(cluster), *self.prune.findings(cluster)))
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         """Return the snapshots to take and to delete. There are none if only running guests count and none runs."""
-        selection = self.create.select_guests(facts)
-        unsupported = self.create.unsupported_guests(facts, (*selection.guests, *selection.state_unknown))
-        memory = saved_memory(facts, selection.guests) if self.create.ram else {}
+        selection = self.create.select_guests(cluster)
+        unsupported = self.create.unsupported_guests(cluster, (*selection.guests, *selection.state_unknown))
+        memory = saved_memory(cluster, selection.guests) if self.create.ram else {}
         blocked = guests_on_full_storage(
-            facts, selection.guests, percent=self.create.full, accepted=self.accepted, memory=memory
+            cluster, selection.guests, percent=self.create.full, accepted=self.accepted, memory=memory
         )
         blocked |= {
             guest.vmid: f"no snapshot is taken, because none could be pruned: {reason}"
@@ -115,17 +115,17 @@ class ApplySnapshots(Procedure[Premise]):
             guest.vmid: f"it is unknown whether guest {guest.vmid} is running" for guest in selection.state_unknown
         }
         blocked |= {
-            guest.vmid: fault.message for guest in selection.guests for fault in unwritable_pools_of(facts, guest)
+            guest.vmid: fault.message for guest in selection.guests for fault in unwritable_pools_of(cluster, guest)
         }
-        for finding in full_pool_findings(facts, map(disk_writes, selection.guests)):
+        for finding in full_pool_findings(cluster, map(disk_writes, selection.guests)):
             blocked |= dict.fromkeys(map(int, finding.affected), finding.message)
         if self.create.ram:
-            blocked |= ram_replication_blockers(facts, selection.guests, accepted=self.accepted)
+            blocked |= ram_replication_blockers(cluster, selection.guests, accepted=self.accepted)
         # Guests that do not support snapshots keep their old ones, and do not make every scheduled run fail.
         taking = [guest for guest in (*selection.guests, *selection.state_unknown) if guest.vmid not in unsupported]
-        pruned = replace(self.prune, accepted=self.accepted).planned_deletions(facts)
+        pruned = replace(self.prune, accepted=self.accepted).planned_deletions(cluster)
         return Premise(
-            self.create.premise_of(facts, taking),
+            self.create.premise_of(cluster, taking),
             replace(
                 pruned, going=tuple(deletion for deletion in pruned.going if deletion.place.vmid not in unsupported)
             ),

@@ -31,12 +31,12 @@ class PruneClock:
 
 
 @cached_per_facts
-def prune_clock(facts: Cluster, node: str, started: int) -> PruneClock | None:
+def prune_clock(cluster: Cluster, node: str, started: int) -> PruneClock | None:
     """Return the clock for the guests of *node*, or None if no node's clock was read.
 
     *started* is the time of the command by the workstation's clock. If *node* was not read, the others stand in for it.
     """
-    machines = {member.name: member.machine.value for member in facts.responding_nodes if member.machine.or_none}
+    machines = {member.name: member.machine.value for member in cluster.responding_nodes if member.machine.or_none}
     if not machines:
         return None
     times = {name: _on_node(started, machine) for name, machine in machines.items()}
@@ -53,23 +53,23 @@ def _on_node(started: int, machine: Machine) -> float:
     return machine.clock if converted > machine.clock + MAX_CLOCK_SKEW else converted
 
 
-def unread_clock_findings(facts: Cluster) -> Iterator[Finding]:
+def unread_clock_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding if no node's clock was read. Nothing is pruned then, which must not look like success."""
-    if not any(node.machine.or_none for node in facts.responding_nodes):
+    if not any(node.machine.or_none for node in cluster.responding_nodes):
         yield REQUIRED_SOURCE_UNREAD.finding(
             "machine", "the plan depends on the nodes' clocks, which could not be read"
         )
 
 
-def future_date_findings(facts: Cluster, guests: Iterable[Guest], started: int) -> Iterator[Finding]:
+def future_date_findings(cluster: Cluster, guests: Iterable[Guest], started: int) -> Iterator[Finding]:
     """Yield a finding for the snapshots that are dated in the future. Pruning keeps them, so it blocks nothing."""
     evidence = [
         f"{guest.vmid}/{snapshot.name}: {taken_at(snapshot) or snapshot.snaptime}"
         for guest in guests
-        if guest.conf and (clock := prune_clock(facts, guest.node, started))
+        if guest.conf and (clock := prune_clock(cluster, guest.node, started))
         for snapshot in guest.conf.snapshots
         if (snapshot.snaptime or 0) > clock.future
     ]
-    for finding in future_findings(facts.cluster or "cluster", evidence):
+    for finding in future_findings(cluster.name or "cluster", evidence):
         message = f"{finding.message}; such snapshots are not pruned, and count toward no retention rule"
         yield replace(finding, message=message, acceptable=False)

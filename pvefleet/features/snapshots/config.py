@@ -24,19 +24,19 @@ _NOT_RESTORED = re.compile(
 """Options that belong only to a snapshot or only to the current state. A rollback does not restore them."""
 
 
-def snapshot_config(facts: Cluster, selector: str, name: str, *, diff: bool) -> SnapshotConfigReport:
+def snapshot_config(cluster: Cluster, selector: str, name: str, *, diff: bool) -> SnapshotConfigReport:
     """Return the report of ``snapshot.config``. With *diff*, include what a rollback would change."""
-    require_read(facts, "guests_owned", "guests.files")
-    require_guest_list(facts, SourceUnread)
-    guest = select_single_guest(facts, selector)
+    require_read(cluster, "guests_owned", "guests.files")
+    require_guest_list(cluster, SourceUnread)
+    guest = select_single_guest(cluster, selector)
     snapshot = (
         next((candidate for candidate in guest.conf.snapshots if candidate.name == name), None) if guest.conf else None
     )
-    header = cluster_name(facts), guest.vmid, guest.node, name
+    header = cluster_name(cluster), guest.vmid, guest.node, name
     if guest.conf and name == CURRENT and snapshot is None:
         if diff:
             raise UsageError("--diff requires a snapshot name", hint=suggest(TaskCall("snapshot.list", guest.vmid)))
-        return SnapshotConfigReport(*header, _shown(sorted(guest.conf.options)), None, facts.taken_at)
+        return SnapshotConfigReport(*header, _shown(sorted(guest.conf.options)), None, cluster.taken_at)
     if guest.conf is None or snapshot is None:
         reason = "the configuration could not be read" if guest.conf is None else f"there is no snapshot named {name}"
         raise UsageError(
@@ -44,7 +44,7 @@ def snapshot_config(facts: Cluster, selector: str, name: str, *, diff: bool) -> 
         )
     saved_settings = restored_options(snapshot.options)
     changes = tuple(diff_options(restored_options(guest.conf.options), saved_settings)) if diff else None
-    return SnapshotConfigReport(*header, _shown(saved_settings), changes, facts.taken_at)
+    return SnapshotConfigReport(*header, _shown(saved_settings), changes, cluster.taken_at)
 
 
 def _shown(options: Sequence[tuple[str, str]]) -> Options:

@@ -108,64 +108,64 @@ class CreateSnapshots(Procedure[Premise]):
     def detailed_summary(self, premise: Premise) -> str:
         return f"take snapshot {premise.name} of {named([guest.label for guest in premise.guests], 'guest')}"
 
-    def select_guests(self, facts: Cluster) -> SelectedGuests:
+    def select_guests(self, cluster: Cluster) -> SelectedGuests:
         """Return the guests that the options select."""
-        return select_guests(facts, self.guests, self.on, only_running=self.only_running)
+        return select_guests(cluster, self.guests, self.on, only_running=self.only_running)
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield findings about the guests and the free space on their storages."""
-        selection, subject = self.select_guests(facts), facts.cluster or "cluster"
-        yield from unwritable_pool_findings(facts, map(disk_writes, selection.guests))
-        yield from full_pool_findings(facts, map(disk_writes, selection.guests))
+        selection, subject = self.select_guests(cluster), cluster.name or "cluster"
+        yield from unwritable_pool_findings(cluster, map(disk_writes, selection.guests))
+        yield from full_pool_findings(cluster, map(disk_writes, selection.guests))
         if label_of(self.snapshot) is None:
             yield from snapshot_guests.incomplete_namesake_findings(selection.guests, self.snapshot)
-        yield from snapshot_guests.selection_findings(facts, selection)
+        yield from snapshot_guests.selection_findings(cluster, selection)
         unsupported, name_in_use = (
-            self.unsupported_guests(facts, selection.guests),
-            self._name_conflicts(facts, selection.guests),
+            self.unsupported_guests(cluster, selection.guests),
+            self._name_conflicts(cluster, selection.guests),
         )
         first = next((guest for guest in selection.guests if guest.vmid in unsupported), None)
-        fix = next(creation_obstacles(facts, first, ram=self.ram)).fix if first else ()
+        fix = next(creation_obstacles(cluster, first, ram=self.ram)).fix if first else ()
         yield from finding_for_guests(
             SNAPSHOTS_UNSUPPORTED, subject, "cannot take a snapshot of these guests:", unsupported, fix
         )
         message = f"a snapshot named {self.snapshot} already exists on the disks of these guests:"
         yield from finding_for_guests(SNAPSHOT_NAME_TAKEN_ON_DISK, subject, message, name_in_use)
-        memory = saved_memory(facts, selection.guests) if self.ram else {}
-        yield from full_storage_findings(facts, selection.guests, percent=self.full, memory=memory)
+        memory = saved_memory(cluster, selection.guests) if self.ram else {}
+        yield from full_storage_findings(cluster, selection.guests, percent=self.full, memory=memory)
         if label_of(self.snapshot) is None:
             yield from snapshot_guests.name_conflict_findings(selection.guests, self.snapshot)
         if self.ram:
-            yield from memory_findings(facts, selection.guests)
+            yield from memory_findings(cluster, selection.guests)
 
-    def unsupported_guests(self, facts: Cluster, guests: Sequence[Guest]) -> Mapping[int, str]:
+    def unsupported_guests(self, cluster: Cluster, guests: Sequence[Guest]) -> Mapping[int, str]:
         """Return the VMIDs of those *guests* that cannot be snapshotted, each with the reason."""
-        found = {guest.vmid: tuple(creation_obstacles(facts, guest, ram=self.ram)) for guest in guests}
+        found = {guest.vmid: tuple(creation_obstacles(cluster, guest, ram=self.ram)) for guest in guests}
         return {vmid: "; ".join(obstacle.why for obstacle in found[vmid]) for vmid in found if found[vmid]}
 
-    def _name_conflicts(self, facts: Cluster, guests: Sequence[Guest]) -> Mapping[int, str]:
+    def _name_conflicts(self, cluster: Cluster, guests: Sequence[Guest]) -> Mapping[int, str]:
         """Return the guests whose disks already have a snapshot of this name. Generated names are not checked."""
-        return name_conflicts_on_disk(facts, guests, self.snapshot) if label_of(self.snapshot) is None else {}
+        return name_conflicts_on_disk(cluster, guests, self.snapshot) if label_of(self.snapshot) is None else {}
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         """Return the premise for the selected guests. Raise Refused if there are none."""
-        guests = self.select_guests(facts).guests
+        guests = self.select_guests(cluster).guests
         if not guests:
-            require_guest_list(facts)
+            require_guest_list(cluster)
             hint = pvefleet_step("list the guests", TaskCall("guest.list"))
             raise Refused("cannot take a snapshot of any of the selected guests", hint=hint)
-        return self.premise_of(facts, guests)
+        return self.premise_of(cluster, guests)
 
-    def premise_of(self, facts: Cluster, guests: Sequence[Guest]) -> Premise:
+    def premise_of(self, cluster: Cluster, guests: Sequence[Guest]) -> Premise:
         """Return the premise for *guests*, which may be empty. A generated name that is in use gets a suffix."""
         used_names = {snapshot.name for guest in guests if guest.conf for snapshot in guest.conf.snapshots}
         name = self.snapshot if label_of(self.snapshot) is None else unique_name(self.snapshot, used_names)
-        conflicts = {**snapshot_guests.incomplete_namesakes(guests, name), **self._name_conflicts(facts, guests)}
+        conflicts = {**snapshot_guests.incomplete_namesakes(guests, name), **self._name_conflicts(cluster, guests)}
         return Premise(
             name,
-            tuple(place_of(facts, guest) for guest in guests),
+            tuple(place_of(cluster, guest) for guest in guests),
             tuple(guest.vmid for guest in guests if self.ram and can_save_ram(guest)),
-            tuple({**conflicts, **self.unsupported_guests(facts, guests)}.items()),
+            tuple({**conflicts, **self.unsupported_guests(cluster, guests)}.items()),
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
@@ -187,9 +187,9 @@ class CreateSnapshots(Procedure[Premise]):
             return Details()
         premise = outcome.premise
         ram_sections = {ZFS, REPLICATION_CONFIG} if premise.with_ram else set[Section]()
-        facts = outcome.observe(frozenset({GUEST_CONFIGS, *ram_sections}))
+        cluster = outcome.observe(frozenset({GUEST_CONFIGS, *ram_sections}))
         vmids = [place.vmid for place in premise.guests]
-        note = snapshot_guests.time_spread_note(facts, vmids, name=premise.name, with_ram=premise.with_ram)
+        note = snapshot_guests.time_spread_note(cluster, vmids, name=premise.name, with_ram=premise.with_ram)
         return Details(notes=(note,))
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:

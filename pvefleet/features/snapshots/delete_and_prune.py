@@ -149,7 +149,7 @@ class _Deletion(Procedure[Premise]):
     limits: Limits = field(default_factory=Limits)
     accepted: tuple[str, ...] = ()
 
-    def names(self, facts: Cluster, guest: Guest) -> Sequence[str]:
+    def names(self, cluster: Cluster, guest: Guest) -> Sequence[str]:
         """Return the names of the snapshots to delete from *guest*, in deletion order."""
         raise NotImplementedError
 
@@ -158,23 +158,23 @@ class _Deletion(Procedure[Premise]):
         """Whether a new snapshot is taken before the deletions."""
         return False
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         """Return the guests that lose snapshots, and the VMs that may pause during the deletion."""
         affected = [deletion for deletion in premise.going if deletion.names]
         if not affected:
             return ()
         snapshots = count(sum(len(deletion.names) for deletion in affected), "snapshot")
         vmids = {deletion.place.vmid for deletion in affected}
-        guests = (guest for guest, _ in self._selection(facts).deletions if guest.vmid in vmids)
-        pausing = [guest.vmid for guest in guests if delete_checks.may_pause(facts, guest)]
+        guests = (guest for guest, _ in self._selection(cluster).deletions if guest.vmid in vmids)
+        pausing = [guest.vmid for guest in guests if delete_checks.may_pause(cluster, guest)]
         owners = f"{'guest' if len(vmids) == 1 else 'guests'} {listed(sorted(vmids))}"
         return (
             f"{snapshots} of {owners} will be deleted permanently",
             f"VMs that may pause during the deletion: {listed(pausing)}" if pausing else "no guest is stopped",
         )
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        chosen, subject = self._selection(facts), facts.cluster or "cluster"
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        chosen, subject = self._selection(cluster), cluster.name or "cluster"
         unknown = {
             guest.vmid: reason
             for guest in chosen.selection.guests
@@ -187,19 +187,19 @@ class _Deletion(Procedure[Premise]):
         message = "no snapshots are deleted from these guests, because their disks are missing:"
         yield from finding_for_guests(GUESTS_WITHOUT_DISKS, subject, message, spared)
         affected = tuple(guest for guest, _ in chosen.deletions)
-        yield from snapshot_guests.selection_findings(facts, replace(chosen.selection, guests=affected, templates=()))
+        yield from snapshot_guests.selection_findings(cluster, replace(chosen.selection, guests=affected, templates=()))
         for guest in affected:
-            for fault in _read_only_pools(facts, guest):
+            for fault in _read_only_pools(cluster, guest):
                 message = f"cannot delete snapshots of guest {guest.vmid}: {fault.message}"
                 yield DELETION_IMPOSSIBLE.finding(str(guest.vmid), message, fix=fault.finding().advice)
-        yield from delete_checks.removal_findings(facts, chosen.deletions, after_snapshot=self._after_snapshot)
+        yield from delete_checks.removal_findings(cluster, chosen.deletions, after_snapshot=self._after_snapshot)
 
-    def planned_deletions(self, facts: Cluster) -> Premise:
+    def planned_deletions(self, cluster: Cluster) -> Premise:
         """Return the deletions, which may be none. Raise Refused if the guest list was not read."""
-        selected = self._selection(facts).deletions
-        if not self._selection(facts).selection.guests:
-            require_guest_list(facts)
-        plan = partial(plan_deletions, facts, accepted=self.accepted, after_snapshot=self._after_snapshot)
+        selected = self._selection(cluster).deletions
+        if not self._selection(cluster).selection.guests:
+            require_guest_list(cluster)
+        plan = partial(plan_deletions, cluster, accepted=self.accepted, after_snapshot=self._after_snapshot)
         return Premise(tuple(plan(guest, names) for guest, names in selected))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
@@ -213,15 +213,15 @@ class _Deletion(Procedure[Premise]):
         """Return the checks that the deletion of the snapshot *name* needs besides those of every deletion."""
         return ()
 
-    def _selection(self, facts: Cluster) -> _Selection:
+    def _selection(self, cluster: Cluster) -> _Selection:
         """Return the selection. It is cached, because findings and premise both need it for up to 100,000 snapshots."""
-        return _cached_selection(facts, replace(self, accepted=()))
+        return _cached_selection(cluster, replace(self, accepted=()))
 
-    def _select(self, facts: Cluster) -> _Selection:
-        selection = select_guests(facts, self.guests, self.on)
-        candidates = ((guest, tuple(self.names(facts, guest))) for guest in (*selection.guests, *selection.templates))
+    def _select(self, cluster: Cluster) -> _Selection:
+        selection = select_guests(cluster, self.guests, self.on)
+        candidates = ((guest, tuple(self.names(cluster, guest))) for guest in (*selection.guests, *selection.templates))
         affected = sorted(((guest, names) for guest, names in candidates if names), key=lambda pair: pair[0].vmid)
-        lost = lost_disks.guests_without_disks(facts) if affected else {}
+        lost = lost_disks.guests_without_disks(cluster) if affected else {}
         deletable = tuple((guest, names) for guest, names in affected if guest.vmid not in lost)
         spared = tuple(lost[guest.vmid] for guest, _ in affected if guest.vmid in lost)
         return _Selection(selection, deletable, spared)
@@ -243,14 +243,14 @@ class DeleteSnapshots(_Deletion):
     def summary(self) -> str:
         return f"delete snapshot {self.snapshot}"
 
-    def names(self, facts: Cluster, guest: Guest) -> Sequence[str]:  # noqa: ARG002 - the name alone decides
+    def names(self, cluster: Cluster, guest: Guest) -> Sequence[str]:  # noqa: ARG002 - the name alone decides
         snapshots = guest.conf.snapshots if guest.conf else ()
         return [snapshot.name for snapshot in snapshots if snapshot.name == self.snapshot]
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         """Return the guests that have the snapshot. Raise Refused if there are none."""
-        premise = self.planned_deletions(facts)
-        if not premise.going and (spared := [guest.vmid for guest in self._selection(facts).spared]):
+        premise = self.planned_deletions(cluster)
+        if not premise.going and (spared := [guest.vmid for guest in self._selection(cluster).spared]):
             raise Refused(
                 f"snapshot {self.snapshot} is kept, because disks of guest {listed(spared)} are missing",
                 hint=suggest(self.traits.status_command),
@@ -295,9 +295,9 @@ class PruneSnapshots(_Deletion):
     def nothing_to_do_reason(self) -> str:
         return "the retention rules keep all snapshots"
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         """Return the deletions. Raise NothingToDo if there are none, and no rule was applied to some snapshots."""
-        premise, selection = self.planned_deletions(facts), self._selection(facts).selection
+        premise, selection = self.planned_deletions(cluster), self._selection(cluster).selection
         if premise.going:
             return premise
         guests = (*selection.guests, *selection.templates)
@@ -309,25 +309,25 @@ class PruneSnapshots(_Deletion):
             )
         return premise
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        yield from _Deletion.findings(self, facts)
-        yield from clocks.unread_clock_findings(facts)
-        yield from clocks.future_date_findings(facts, self._selection(facts).selection.guests, self.now)
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        yield from _Deletion.findings(self, cluster)
+        yield from clocks.unread_clock_findings(cluster)
+        yield from clocks.future_date_findings(cluster, self._selection(cluster).selection.guests, self.now)
 
-    def names(self, facts: Cluster, guest: Guest) -> Sequence[str]:
+    def names(self, cluster: Cluster, guest: Guest) -> Sequence[str]:
         takes = not self.only_running or guest.state is GuestState.RUNNING
         coming = self.coming if takes else ""
-        return delete_checks.snapshots_to_prune(facts, guest, self.series, self.keep, now=self.now, coming=coming)
+        return delete_checks.snapshots_to_prune(cluster, guest, self.series, self.keep, now=self.now, coming=coming)
 
     def _further_gate(self, deletion: GuestDeletions, name: str) -> tuple[Check, ...]:
         """Check that the snapshot may still be pruned, because the others may be deleted meanwhile."""
         return (partial(may_still_be_pruned, planned=deletion, series=self.series, name=name),)
 
 
-def may_still_be_pruned(facts: Cluster, *, planned: GuestDeletions, series: Series, name: str) -> Verdict:
+def may_still_be_pruned(cluster: Cluster, *, planned: GuestDeletions, series: Series, name: str) -> Verdict:
     """Check the two promises of a prune: the snapshot has no ``keep`` line, and a newer or spared one remains."""
     place = planned.place
-    guest = guest_marks.marked_guest(facts, node=place.node, vmid=place.vmid)
+    guest = guest_marks.marked_guest(cluster, node=place.node, vmid=place.vmid)
     if guest is None or guest.conf is None:
         return unmet(f"the configuration of guest {place.vmid} could not be read on {place.node}")
     snapshot = next((snapshot for snapshot in guest.conf.snapshots if snapshot.name == name), None)
@@ -343,40 +343,40 @@ def may_still_be_pruned(facts: Cluster, *, planned: GuestDeletions, series: Seri
     return failed_permanently(f"the snapshots of {place.label} that the plan kept have been deleted since")
 
 
-def _read_only_pools(facts: Cluster, guest: Guest) -> list[PoolFault]:
-    return [fault for fault in unwritable_pools_of(facts, guest) if not fault.allows_deletion]
+def _read_only_pools(cluster: Cluster, guest: Guest) -> list[PoolFault]:
+    return [fault for fault in unwritable_pools_of(cluster, guest) if not fault.allows_deletion]
 
 
 def plan_deletions(
-    facts: Cluster, guest: Guest, names: Sequence[str], accepted: Collection[str], *, after_snapshot: bool = False
+    cluster: Cluster, guest: Guest, names: Sequence[str], accepted: Collection[str], *, after_snapshot: bool = False
 ) -> GuestDeletions:
     """Plan the deletion of the snapshots *names* in that order. *accepted* holds ``CODE:SUBJECT`` entries."""
-    needs_force = delete_checks.snapshots_needing_force(facts, guest, names)
-    blockers = references.deletion_blockers(facts, guest, names)
+    needs_force = delete_checks.snapshots_needing_force(cluster, guest, names)
+    blockers = references.deletion_blockers(cluster, guest, names)
     risks = [(name, f"{code}:{guest.vmid}/{name}", reason) for name, (code, reason) in needs_force.items()]
     risks += [
         (name, f"{finding.code}:{finding.subject}", finding.message)
         for name, findings in blockers.findings.items()
         for finding in findings
     ]
-    obstacles = deletion_obstacles(facts, guest, names, after_snapshot=after_snapshot)
+    obstacles = deletion_obstacles(cluster, guest, names, after_snapshot=after_snapshot)
     risks += [(name, f"{DELETION_IMPOSSIBLE}:{guest.vmid}", obstacle.why) for name, obstacle in obstacles.items()]
-    for fault in _read_only_pools(facts, guest):
+    for fault in _read_only_pools(cluster, guest):
         risks += [(name, f"{DELETION_IMPOSSIBLE}:{guest.vmid}", fault.message) for name in names]
     blocked = {name: f"{reason} ({key})" for name, key, reason in risks if key not in accepted}
     unknown_key = f"{DELETION_BLOCKERS_UNKNOWN}:{guest.node}"
     # Do not wait for a job that cannot run: the deletion then reports the problem immediately.
     runnable_jobs = (
-        [job for job in jobs_of(facts, guest) if not delete_checks.why_job_cannot_run(facts, job)] if names else []
+        [job for job in jobs_of(cluster, guest) if not delete_checks.why_job_cannot_run(cluster, job)] if names else []
     )
     # An unavailable pool lists no replication snapshots, which does not mean that a job has to run.
-    required_jobs = jobs_to_run_first(facts, guest) if runnable_jobs and not blockers.unknown else ()
+    required_jobs = jobs_to_run_first(cluster, guest) if runnable_jobs and not blockers.unknown else ()
     return GuestDeletions(
-        place_of(facts, guest),
+        place_of(cluster, guest),
         tuple(name for name in names if name not in blocked),
         tuple(name for name in needs_force if name not in blocked),
         tuple(blocked.items()),
-        tuple(job_to_run(facts, job) for job in runnable_jobs if job in required_jobs),
+        tuple(job_to_run(cluster, job) for job in runnable_jobs if job in required_jobs),
         tuple(job.job for job in runnable_jobs),
         blockers.recheck,
         f"{blockers.unknown} ({unknown_key})" if blockers.unknown and unknown_key not in accepted else "",
@@ -420,9 +420,9 @@ def deletion_steps(
         yield deletion_step(planned.place, name, wait=0.0, max_parallel=max_parallel, blocked=reason)
 
 
-def job_to_run(facts: Cluster, place: JobPlace) -> JobToRun:
+def job_to_run(cluster: Cluster, place: JobPlace) -> JobToRun:
     """Return the job with the start time of its last run and the timeout for its next run."""
-    view = facts.replication
+    view = cluster.replication
     since, _ = run_checks.last_run_start(view, place)
     return JobToRun(place, since, run_checks.run_timeout(view, place))
 
@@ -479,14 +479,14 @@ def deletion_step(
         watch=(watch_queue(node),),
         timeout=TASK_SECONDS,
         transfers=Transfers(TransferKind.DELETION, node, (vmid,)),
-        diagnosis=guest_diagnosis((vmid,), lambda facts, guest: deletion_obstacles(facts, guest, (name,)).values()),
+        diagnosis=guest_diagnosis((vmid,), lambda cluster, guest: deletion_obstacles(cluster, guest, (name,)).values()),
         leftovers=partial(_forced_deletion_repair, place=place, name=name),
     )
 
 
-def _forced_deletion_repair(facts: Cluster, *, place: PlacedGuest, name: str) -> Iterator[NextStep]:
+def _forced_deletion_repair(cluster: Cluster, *, place: PlacedGuest, name: str) -> Iterator[NextStep]:
     """Yield a new deletion if a disk has already lost the snapshot. Only a new plan can accept a forced deletion."""
-    task = detached.task_on(facts, node=place.node, task=place.task)
+    task = detached.task_on(cluster, node=place.node, task=place.task)
     if task is not None and _MISSING_ON_DISK in task.failure:
         note = f"Delete the rest of snapshot {name} of {place.label}"
         yield pvefleet_step(note, TaskCall("snapshot.delete", place.vmid, name))
@@ -504,5 +504,5 @@ def _gate_and_unlock(place: PlacedGuest, *, force: bool) -> tuple[tuple[Check, .
 
 
 @cached_per_facts
-def _cached_selection(facts: Cluster, deletion: _Deletion) -> _Selection:
-    return deletion._select(facts)
+def _cached_selection(cluster: Cluster, deletion: _Deletion) -> _Selection:
+    return deletion._select(cluster)

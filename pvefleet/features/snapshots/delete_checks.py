@@ -89,7 +89,7 @@ def snapshots_outside(series: Series, guest: Guest) -> list[str]:
 
 
 def snapshots_to_prune(
-    facts: Cluster, guest: Guest, series: Series, keep: Keep, *, now: int, coming: str = ""
+    cluster: Cluster, guest: Guest, series: Series, keep: Keep, *, now: int, coming: str = ""
 ) -> tuple[str, ...]:
     """Return the names of the guest's snapshots to prune, oldest first.
 
@@ -97,11 +97,11 @@ def snapshots_to_prune(
     parent of the guest's current state, which is the latest snapshot even if a clock was wrong.
 
     Args:
-        facts: need REPLICATION, for the cluster's time zone, and ZFS.
+        cluster: need REPLICATION, for the cluster's time zone, and ZFS.
         now: the time of the command by the workstation's clock. Ages are counted by the nodes' clocks.
         coming: the name of a snapshot of the series that is taken first and counts toward the rules, or empty.
     """
-    clock = prune_clock(facts, guest.node, now)
+    clock = prune_clock(cluster, guest.node, now)
     if guest.conf is None or clock is None:
         return ()
     snapshots = [snapshot for snapshot, _, _ in walk_snapshot_tree(guest.conf)]
@@ -115,11 +115,11 @@ def snapshots_to_prune(
     if is_coming:
         times = [int(clock.node_time), *(snapshot.at for snapshot in dated)]
         dated.append(DatedSnapshot(coming, max(times)))
-    zone = facts.time_zone
+    zone = cluster.time_zone
     expired = expired_snapshots(dated, keep, now=clock.age_reference, zone=zone, newest=newest_other)
 
     if expired and not is_coming:
-        protected = (_last_usable(facts, guest, usable), guest.conf.get("parent"))
+        protected = (_last_usable(cluster, guest, usable), guest.conf.get("parent"))
         expired = tuple(name for name in expired if name not in protected)
     half_deleted = [
         snapshot.name
@@ -160,34 +160,34 @@ def is_restore_point(guest_type: str, snapshot: GuestSnapshot) -> bool:
     return snapshot.snapstate is None and snapshot_origin(guest_type, snapshot.name) in _PRUNABLE_ORIGINS
 
 
-def _last_usable(facts: Cluster, guest: Guest, complete: Sequence[GuestSnapshot]) -> str:
+def _last_usable(cluster: Cluster, guest: Guest, complete: Sequence[GuestSnapshot]) -> str:
     """Return the newest snapshot that all disks have. After a failover to an older replica, the latest are missing."""
     for snapshot in sorted(complete, key=_time_of, reverse=True):
-        if not datasets_without_snapshot(facts, guest, snapshot):
+        if not datasets_without_snapshot(cluster, guest, snapshot):
             return snapshot.name
     return ""
 
 
-def snapshots_needing_force(facts: Cluster, guest: Guest, names: Iterable[str]) -> Mapping[str, tuple[Kind, str]]:
+def snapshots_needing_force(cluster: Cluster, guest: Guest, names: Iterable[str]) -> Mapping[str, tuple[Kind, str]]:
     """Return those of the snapshots *names* that need a forced deletion, each with the finding kind and the reason."""
     # Cached, because both the findings and the premise need this.
-    cache, wanted = _force_cache(facts), tuple(names)
+    cache, wanted = _force_cache(cluster), tuple(names)
     key = (guest.vmid, wanted)
     if key in cache:
         return cache[key]
     by_name = {snapshot.name: snapshot for snapshot in guest.conf.snapshots} if guest.conf else {}
     selected = [by_name[name] for name in wanted if name in by_name]
-    complete = snapshots_on_all_disks(facts, guest, selected)
+    complete = snapshots_on_all_disks(cluster, guest, selected)
     reasons = {}
     for snapshot in selected:
-        if reason := _force_reason(facts, guest, snapshot, complete):
+        if reason := _force_reason(cluster, guest, snapshot, complete):
             reasons[snapshot.name] = reason
     cache[key] = reasons
     return reasons
 
 
 @cached_per_facts
-def _force_cache(_facts: Cluster) -> dict[tuple[int, tuple[str, ...]], Mapping[str, tuple[Kind, str]]]:
+def _force_cache(_cluster: Cluster) -> dict[tuple[int, tuple[str, ...]], Mapping[str, tuple[Kind, str]]]:
     """Return the cache of :func:`snapshots_needing_force` for these facts, keyed by VMID and names.
 
     It is initially empty.
@@ -196,13 +196,13 @@ def _force_cache(_facts: Cluster) -> dict[tuple[int, tuple[str, ...]], Mapping[s
 
 
 def _force_reason(
-    facts: Cluster, guest: Guest, snapshot: GuestSnapshot, complete: Collection[str]
+    cluster: Cluster, guest: Guest, snapshot: GuestSnapshot, complete: Collection[str]
 ) -> tuple[Kind, str] | None:
     name = snapshot.name
     if snapshot.snapstate == "prepare":
         return SNAPSHOT_NEEDS_FORCE, f"snapshot {name} of guest {guest.vmid} is incomplete"
-    on_zfs = () if name in complete else datasets_without_snapshot(facts, guest, snapshot)
-    missing_on = (*on_zfs, *volume_orphans.volumes_missing_snapshot(facts, guest, snapshot))
+    on_zfs = () if name in complete else datasets_without_snapshot(cluster, guest, snapshot)
+    missing_on = (*on_zfs, *volume_orphans.volumes_missing_snapshot(cluster, guest, snapshot))
     if not missing_on:
         return None
     return (
@@ -212,48 +212,50 @@ def _force_reason(
 
 
 def removal_findings(
-    facts: Cluster, deletions: Sequence[tuple[Guest, Sequence[str]]], *, after_snapshot: bool = False
+    cluster: Cluster, deletions: Sequence[tuple[Guest, Sequence[str]]], *, after_snapshot: bool = False
 ) -> Iterator[Finding]:
     """Yield findings for the risks and prerequisites of deleting these snapshots, possibly after taking a new one."""
-    pausing = [str(guest.vmid) for guest, names in deletions if names and may_pause(facts, guest)]
+    pausing = [str(guest.vmid) for guest, names in deletions if names and may_pause(cluster, guest)]
     if pausing:
         message = f"these VMs may pause while their qcow2 snapshots are deleted: {', '.join(pausing)}"
-        yield VMS_PAUSE_DURING_DELETION.finding(facts.cluster or "cluster", message, guests=",".join(pausing))
-    yield from _unchecked_findings(facts, deletions)
+        yield VMS_PAUSE_DURING_DELETION.finding(cluster.name or "cluster", message, guests=",".join(pausing))
+    yield from _unchecked_findings(cluster, deletions)
     for guest, names in deletions:
-        blockers = deletion_blockers(facts, guest, names)
-        for obstacle in dict.fromkeys(deletion_obstacles(facts, guest, names, after_snapshot=after_snapshot).values()):
+        blockers = deletion_blockers(cluster, guest, names)
+        for obstacle in dict.fromkeys(
+            deletion_obstacles(cluster, guest, names, after_snapshot=after_snapshot).values()
+        ):
             message = f"cannot delete snapshots of guest {guest.vmid}: {obstacle.why}"
             yield DELETION_IMPOSSIBLE.finding(str(guest.vmid), message, fix=obstacle.fix)
         for findings in blockers.findings.values():
             yield from findings
-        if lost := guests_without_disks(facts).get(guest.vmid):
+        if lost := guests_without_disks(cluster).get(guest.vmid):
             message = f"disks of guest {guest.vmid} are missing on {guest.node}: {', '.join(lost.missing)}"
             yield GUEST_WITHOUT_DISKS.finding(str(guest.vmid), message)
-        for name, (kind, reason) in snapshots_needing_force(facts, guest, names).items():
+        for name, (kind, reason) in snapshots_needing_force(cluster, guest, names).items():
             yield kind.finding(f"{guest.vmid}/{name}", reason)
         if names and not blockers.unknown:
-            for place in jobs_to_run_first(facts, guest):
-                yield _replication_finding(facts, guest, place)
+            for place in jobs_to_run_first(cluster, guest):
+                yield _replication_finding(cluster, guest, place)
 
 
-def _replication_finding(facts: Cluster, guest: Guest, place: JobPlace) -> Finding:
+def _replication_finding(cluster: Cluster, guest: Guest, place: JobPlace) -> Finding:
     """Return the finding for a job that must run before the guest's snapshots can be deleted."""
     requirement = f"snapshots of guest {guest.vmid} can be deleted only after replication"
-    if obstacle := why_job_cannot_run(facts, place):
+    if obstacle := why_job_cannot_run(cluster, place):
         return REPLICATION_BLOCKS_DELETION.finding(place.job, f"{requirement}, but {obstacle.message}")
-    if failure := last_failure(facts.replication, place):
+    if failure := last_failure(cluster.replication, place):
         return REPLICATION_BLOCKS_DELETION.finding(place.job, f"{requirement}, but job {place.job} fails", (failure,))
     message = f"replication job {place.job} will be run before the snapshots are deleted"
     return REPLICATION_RUNS_FIRST.finding(place.job, message)
 
 
-def _unchecked_findings(facts: Cluster, deletions: Sequence[tuple[Guest, Sequence[str]]]) -> Iterator[Finding]:
+def _unchecked_findings(cluster: Cluster, deletions: Sequence[tuple[Guest, Sequence[str]]]) -> Iterator[Finding]:
     """Yield one finding for each node on which disks or replicas could not be checked."""
     owners: dict[str, dict[int, str]] = {}
     targets: set[str] = set()
     for guest, names in deletions:
-        blockers = deletion_blockers(facts, guest, names)
+        blockers = deletion_blockers(cluster, guest, names)
         targets.update(blockers.unread_replicas)
         if blockers.unknown:
             owners.setdefault(guest.node, {})[guest.vmid] = blockers.unknown
@@ -268,15 +270,15 @@ def unread_replica_finding(node: str) -> Finding:
     return REPLICA_HOLDS_UNKNOWN.finding(node, f"the replicas on {node} could not be checked for ZFS holds and clones")
 
 
-def why_job_cannot_run(facts: Cluster, place: JobPlace) -> Finding | None:
+def why_job_cannot_run(cluster: Cluster, place: JobPlace) -> Finding | None:
     """Return the finding that explains why a replication job cannot run, or None."""
-    job = facts.replication.jobs_by_id[place.job]
-    return next(run_blocker_findings(facts.replication, job, place.owner), None)
+    job = cluster.replication.jobs_by_id[place.job]
+    return next(run_blocker_findings(cluster.replication, job, place.owner), None)
 
 
-def may_pause(facts: Cluster, guest: Guest) -> bool:
+def may_pause(cluster: Cluster, guest: Guest) -> bool:
     """Check whether *guest* is a running VM with internal qcow2 snapshots. Such a VM pauses while one is deleted."""
-    storages = facts.storages.or_else({})
+    storages = cluster.storages.or_else({})
     if guest.conf is None or not can_save_ram(guest):
         return False
     return any(

@@ -18,13 +18,13 @@ from pvefleet.model.nodes.outside_hosts import without_outside_disks
 def list_snapshots(fleet: Fleet, text: str) -> SnapshotListReport:
     """Return the snapshots of the guests that the selector *text* selects."""
     selector = parse(text)
-    facts = read_for_selector(fleet, selector, GUEST_CONFIGS, SNAPSHOT_DESCRIPTIONS, SNAPSHOT_SIZES)
-    return snapshot_list(facts, selector, fleet.selected_node_names)
+    cluster = read_for_selector(fleet, selector, GUEST_CONFIGS, SNAPSHOT_DESCRIPTIONS, SNAPSHOT_SIZES)
+    return snapshot_list(cluster, selector, fleet.selected_node_names)
 
 
 def list_orphans(fleet: Fleet, text: str) -> OrphansReport:
     """Return the snapshots that exist only on a disk or only in a guest configuration."""
     selector = parse(text)
     disks = (ZFS, SNAPSHOT_SIZES, VOLUMES)
-    facts = read_for_selector(fleet, selector, GUEST_CONFIGS, REPLICATION, *disks)
-    return find_orphans(without_outside_disks(facts, fleet.selected_node_names), selector, fleet.selected_node_names)
+    cluster = read_for_selector(fleet, selector, GUEST_CONFIGS, REPLICATION, *disks)
+    return find_orphans(without_outside_disks(cluster, fleet.selected_node_names), selector, fleet.selected_node_names)

@@ -42,19 +42,19 @@ _LAST_SECOND = 253_402_300_799
 """The end of the year 9999, which is the latest time that datetime supports."""
 
 
-def snapshot_list(facts: Cluster, selector: Selector, on: Sequence[str] = ()) -> SnapshotListReport:
+def snapshot_list(cluster: Cluster, selector: Selector, on: Sequence[str] = ()) -> SnapshotListReport:
     """Return the report of ``snapshot.list``."""
-    chosen = match_guests(facts, selector, on)
-    now = int(datetime.fromisoformat(facts.taken_at).timestamp())
-    sizes = _sizes(facts)
+    chosen = match_guests(cluster, selector, on)
+    now = int(datetime.fromisoformat(cluster.taken_at).timestamp())
+    sizes = _sizes(cluster)
     guests = tuple(guest_snapshots(guest, now, sizes.get((guest.node, guest.vmid), {})) for guest in chosen.guests)
     snapshots = [snapshot for guest in guests for snapshot in guest.snapshots or ()]
     findings = [*chosen.findings]
     for guest, listed in zip(chosen.guests, guests, strict=True):
         findings += snapshot_findings(guest, listed)
-    findings += _future_findings(facts.cluster or "cluster", guests)
+    findings += _future_findings(cluster.name or "cluster", guests)
     return SnapshotListReport(
-        **common_fields(facts, findings, unparsable=chosen.unparsable),
+        **common_fields(cluster, findings, unparsable=chosen.unparsable),
         selector=selector.text,
         guests_total=len(chosen.inventory.guests),
         snapshots_total=len(snapshots),
@@ -63,10 +63,10 @@ def snapshot_list(facts: Cluster, selector: Selector, on: Sequence[str] = ()) ->
     )
 
 
-def _sizes(facts: Cluster) -> Mapping[tuple[str, int], Mapping[str, int]]:
+def _sizes(cluster: Cluster) -> Mapping[tuple[str, int], Mapping[str, int]]:
     """Return the disk space that each snapshot uses, keyed by node and VMID and then by snapshot name."""
     sizes: dict[tuple[str, int], dict[str, int]] = {}
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         for full_name, size in node[SNAPSHOT_SIZES].or_else({}).items():
             match = _VOLUME.search(full_name)
             if match is not None:

@@ -46,7 +46,7 @@ class Candidate:
     doubt: str = ""
 
 
-def is_known_leftover(facts: Cluster, vmid: int, name: str) -> bool:
+def is_known_leftover(cluster: Cluster, vmid: int, name: str) -> bool:
     """Check that Proxmox VE or pvefleet has created the snapshot *name* of a volume of the guest *vmid*.
 
     No storage records that. Proxmox VE reserves the names of its temporary snapshots. A script could choose a name like
@@ -54,17 +54,17 @@ def is_known_leftover(facts: Cluster, vmid: int, name: str) -> bool:
     """
     if _RESERVED_NAME.fullmatch(name):
         return True
-    guest, label = facts.guests_by_vmid.get(vmid), label_of(name)
+    guest, label = cluster.guests_by_vmid.get(vmid), label_of(name)
     if guest is None or guest.conf is None or label is None:
         return False
     return any(label_of(snapshot.name) == label for snapshot in guest.conf.snapshots)
 
 
-def missing_on_disk(facts: Cluster, guest: Guest, name: str, disk: str, inspection: str) -> Candidate:
+def missing_on_disk(cluster: Cluster, guest: Guest, name: str, disk: str, inspection: str) -> Candidate:
     """Return the candidate for the configured snapshot *name*, which *disk* lacks. Its other disks would lose it."""
     snapshots = [snapshot for snapshot in (guest.conf.snapshots if guest.conf else ()) if snapshot.name == name]
     storages = sorted({storage for snapshot in snapshots for storage, _ in volumes_of(snapshot)})
-    known = facts.storages.or_else({})
+    known = cluster.storages.or_else({})
     return Candidate(
         Orphan(OrphanKind.NO_DISK, guest.node, guest.vmid, disk, name, None, command=""),
         f"{PROGRAMS[guest.type]} delsnapshot {guest.vmid} {name} --force 1",
@@ -74,11 +74,11 @@ def missing_on_disk(facts: Cluster, guest: Guest, name: str, disk: str, inspecti
     )
 
 
-def with_command(facts: Cluster, candidate: Candidate, unread_storages: Collection[str]) -> Orphan:
+def with_command(cluster: Cluster, candidate: Candidate, unread_storages: Collection[str]) -> Orphan:
     """Return the orphan with its deleting command if that is proven safe, or else with its inspecting command."""
-    orphan, proof = candidate.orphan, _proof(facts, candidate, unread_storages)
+    orphan, proof = candidate.orphan, _proof(cluster, candidate, unread_storages)
     is_disk_snapshot = orphan.kind is not OrphanKind.NO_DISK and not candidate.deletes_volume
-    if proof.met and is_disk_snapshot and not is_known_leftover(facts, orphan.vmid, orphan.snapshot):
+    if proof.met and is_disk_snapshot and not is_known_leftover(cluster, orphan.vmid, orphan.snapshot):
         proof = unmet(UNKNOWN_OWNER)
     deletion = Deletion(orphan.node, candidate.command, candidate.inspection, proof)
     if command := deletion.proven_command:
@@ -86,18 +86,18 @@ def with_command(facts: Cluster, candidate: Candidate, unread_storages: Collecti
     return replace(orphan, doubt=proof.why, inspection=deletion.inspection)
 
 
-def _proof(facts: Cluster, candidate: Candidate, unread_storages: Collection[str]) -> Verdict:
+def _proof(cluster: Cluster, candidate: Candidate, unread_storages: Collection[str]) -> Verdict:
     orphan = candidate.orphan
-    if not facts.storages.is_read:
+    if not cluster.storages.is_read:
         return unmet("storage.cfg could not be read")
     if unread := next((storage for storage in candidate.storages if storage in unread_storages), None):
         return unmet(f"storage {unread} could not be read completely")
     if candidate.doubt:
         return unmet(candidate.doubt)
-    owner = facts.guests_by_vmid.get(orphan.vmid)
-    idle = guests_are_idle((*filter(None, [owner]), *users_of(facts, orphan.dataset)))
+    owner = cluster.guests_by_vmid.get(orphan.vmid)
+    idle = guests_are_idle((*filter(None, [owner]), *users_of(cluster, orphan.dataset)))
     if not idle.met:
         return idle
     if candidate.deletes_volume or owner is None:
-        return volume_is_unreferenced(facts, node=orphan.node, volume=orphan.dataset)
-    return configs_are_complete(facts, node=orphan.node)
+        return volume_is_unreferenced(cluster, node=orphan.node, volume=orphan.dataset)
+    return configs_are_complete(cluster, node=orphan.node)

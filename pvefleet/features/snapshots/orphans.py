@@ -57,18 +57,18 @@ class _Doubt:
         return replace(candidate, orphan=orphan, doubt=self.why or candidate.doubt)
 
 
-def find_orphans(facts: Cluster, selector: Selector, on: Sequence[str] = ()) -> OrphansReport:
+def find_orphans(cluster: Cluster, selector: Selector, on: Sequence[str] = ()) -> OrphansReport:
     """Return the report of ``snapshot.orphans``. Arguments and errors are those of :func:`match_guests`."""
-    chosen = match_guests(facts, selector, on)
+    chosen = match_guests(cluster, selector, on)
     # Skip guests without disks: the snapshots in their configurations still exist on their remaining replicas.
-    without_disks = guests_without_disks(facts)
+    without_disks = guests_without_disks(cluster)
     lost = {guest.vmid: without_disks[guest.vmid] for guest in chosen.guests if guest.vmid in without_disks}
     chosen = replace(chosen, guests=tuple(guest for guest in chosen.guests if guest.vmid not in lost))
-    disks = _disks(facts, on)
+    disks = _disks(cluster, on)
     found = [
         orphan
         for guest in chosen.guests
-        for orphan in _guest_orphans(facts, guest, disks.get((guest.node, guest.vmid), {}))
+        for orphan in _guest_orphans(cluster, guest, disks.get((guest.node, guest.vmid), {}))
     ]
     everywhere = selector.text == "@all" and chosen.inventory.known
     all_vmids = {guest.vmid for guest in chosen.inventory.guests}
@@ -77,21 +77,21 @@ def find_orphans(facts: Cluster, selector: Selector, on: Sequence[str] = ()) -> 
             orphan
             for place, guest_disks in disks.items()
             if place[1] not in all_vmids
-            for orphan in _missing_guest_orphans(facts, place, guest_disks)
+            for orphan in _missing_guest_orphans(cluster, place, guest_disks)
         ]
-    found += _ram_orphans(facts, chosen.guests, all_vmids if everywhere else None, on)
-    found += volume_orphans.guest_orphans(facts, chosen.guests)
-    found += volume_orphans.missing_guest_orphans(facts, on) if everywhere else ()
-    unread = tuple(unread_storage_findings(facts, chosen.guests, on, everywhere=everywhere))
+    found += _ram_orphans(cluster, chosen.guests, all_vmids if everywhere else None, on)
+    found += volume_orphans.guest_orphans(cluster, chosen.guests)
+    found += volume_orphans.missing_guest_orphans(cluster, on) if everywhere else ()
+    unread = tuple(unread_storage_findings(cluster, chosen.guests, on, everywhere=everywhere))
     unread_storages = {finding.subject for finding in unread}
-    orphans = [with_command(facts, candidate, unread_storages) for candidate in found]
+    orphans = [with_command(cluster, candidate, unread_storages) for candidate in found]
     read = {
-        *pools_by_node(facts),
-        *(node.name for node in facts.responding_nodes if node[VOLUMES].is_read),
+        *pools_by_node(cluster),
+        *(node.name for node in cluster.responding_nodes if node[VOLUMES].is_read),
     }
-    disk_findings = lost_disk_findings(facts.replication, lost.values(), {})
+    disk_findings = lost_disk_findings(cluster.replication, lost.values(), {})
     shared = common_fields(
-        facts, (*chosen.findings, *disk_findings, *unread), nodes_read=len(read), unparsable=chosen.unparsable
+        cluster, (*chosen.findings, *disk_findings, *unread), nodes_read=len(read), unparsable=chosen.unparsable
     )
     if found:
         shared["exit_code"] = worst_exit([shared["exit_code"], ExitCode.WARNING])
@@ -102,10 +102,10 @@ def find_orphans(facts: Cluster, selector: Selector, on: Sequence[str] = ()) -> 
     )
 
 
-def _disks(facts: Cluster, on: Sequence[str]) -> Mapping[GuestLocation, Disks]:
+def _disks(cluster: Cluster, on: Sequence[str]) -> Mapping[GuestLocation, Disks]:
     """Return the names of the snapshots of every disk, by node and guest."""
     found: dict[GuestLocation, dict[str, tuple[str, ...]]] = {}
-    for node, pool in pools_by_node(facts).items():
+    for node, pool in pools_by_node(cluster).items():
         for dataset, snapshots in pool.snapshots.items() if not on or node in on else ():
             match = _VOLUME.search(dataset)
             if match is not None:
@@ -129,36 +129,36 @@ def _external_snapshots(
             yield from (ExternalSnapshots(tool, node, vmid, dataset, tuple(by_tool[tool])) for tool in sorted(by_tool))
 
 
-def _backup_doubt(facts: Cluster, vmid: int, dataset: str, names: Collection[str]) -> _Doubt:
+def _backup_doubt(cluster: Cluster, vmid: int, dataset: str, names: Collection[str]) -> _Doubt:
     """Return why a volume that is no guest's disk may be a backup, in which every snapshot is a restore point."""
     if tools := tools_of_snapshots(names):
         return _Doubt(f"the volume has snapshots of {', '.join(tools)}", tools)
-    if not _storages_of(facts, dataset):
+    if not _storages_of(cluster, dataset):
         return _Doubt("the volume is on no storage of Proxmox VE, and may be another tool's backup")
     for name in names:
-        if not (is_known_leftover(facts, vmid, name) or _is_configured(facts, dataset, name)):
+        if not (is_known_leftover(cluster, vmid, name) or _is_configured(cluster, dataset, name)):
             return _Doubt(f"the volume may be another tool's backup, because the owner of @{name} is unknown")
     return _Doubt()
 
 
-def _guest_orphans(facts: Cluster, guest: Guest, disks: Disks) -> Iterator[Candidate]:
+def _guest_orphans(cluster: Cluster, guest: Guest, disks: Disks) -> Iterator[Candidate]:
     """Yield the differences between a guest's disks and its configuration. Replicas on other nodes are not checked."""
     if guest.conf is None:
         return
     known = expected_snapshots(guest)
-    own_disks = zfs_datasets(guest.conf, facts.storages.or_else({}))
+    own_disks = zfs_datasets(guest.conf, cluster.storages.or_else({}))
     for dataset, names in disks.items():
-        doubt = _Doubt() if dataset in own_disks else _backup_doubt(facts, guest.vmid, dataset, names)
+        doubt = _Doubt() if dataset in own_disks else _backup_doubt(cluster, guest.vmid, dataset, names)
         for name in names:
-            kind = None if name in known or tool_of_snapshot(name) else _kind(name, facts.replication)
-            if kind is not None and not _is_configured(facts, dataset, name):
-                yield doubt.applied_to(_snapshot_candidate(facts, kind, (guest.node, guest.vmid), dataset, name))
+            kind = None if name in known or tool_of_snapshot(name) else _kind(name, cluster.replication)
+            if kind is not None and not _is_configured(cluster, dataset, name):
+                yield doubt.applied_to(_snapshot_candidate(cluster, kind, (guest.node, guest.vmid), dataset, name))
     for snapshot in guest.conf.snapshots:
-        for dataset in datasets_without_snapshot(facts, guest, snapshot):
-            yield missing_on_disk(facts, guest, snapshot.name, dataset, _list_command(dataset))
+        for dataset in datasets_without_snapshot(cluster, guest, snapshot):
+            yield missing_on_disk(cluster, guest, snapshot.name, dataset, _list_command(dataset))
 
 
-def _missing_guest_orphans(facts: Cluster, place: GuestLocation, disks: Disks) -> Iterator[Candidate]:
+def _missing_guest_orphans(cluster: Cluster, place: GuestLocation, disks: Disks) -> Iterator[Candidate]:
     """Yield the snapshots on the disks of a guest that does not exist.
 
     The guest may only have lost its configuration. No removal command is given for the newest snapshot that all its
@@ -166,31 +166,31 @@ def _missing_guest_orphans(facts: Cluster, place: GuestLocation, disks: Disks) -
     further disks, and any replication snapshot may be the shared one.
     """
     latest = latest_common_snapshot([frozenset(names) for names in disks.values()])
-    incomplete = not facts.storages.is_read or bool(unread_zfs_storages(facts, place[0]))
+    incomplete = not cluster.storages.is_read or bool(unread_zfs_storages(cluster, place[0]))
     for dataset, names in disks.items():
-        doubt = _backup_doubt(facts, place[1], dataset, names)
+        doubt = _backup_doubt(cluster, place[1], dataset, names)
         for name in filterfalse(tool_of_snapshot, names):
-            if _is_configured(facts, dataset, name):
+            if _is_configured(cluster, dataset, name):
                 continue
-            candidate = _snapshot_candidate(facts, OrphanKind.NO_GUEST, place, dataset, name)
+            candidate = _snapshot_candidate(cluster, OrphanKind.NO_GUEST, place, dataset, name)
             if (latest and name == latest[1]) or (incomplete and name.startswith(REPLICATION_PREFIX)):
                 candidate = replace(candidate, doubt="the disks may be a replica that needs this snapshot")
             yield doubt.applied_to(candidate)
 
 
 def _ram_orphans(
-    facts: Cluster, guests: Sequence[Guest], all_vmids: Collection[int] | None, on: Sequence[str]
+    cluster: Cluster, guests: Sequence[Guest], all_vmids: Collection[int] | None, on: Sequence[str]
 ) -> Iterator[Candidate]:
     """Yield the RAM volumes on ZFS that no configuration refers to. A snapshot deletion may have left them behind.
 
     *all_vmids* holds the VMIDs of all guests in the cluster, or is None to check only *guests*.
     """
-    storages = facts.storages.or_none
+    storages = cluster.storages.or_none
     if storages is None:
         # Without the storage definitions, volumes in a configuration cannot be mapped to datasets.
         return
     selected = {(guest.node, guest.vmid): guest for guest in guests}
-    for node, pool in pools_by_node(facts).items():
+    for node, pool in pools_by_node(cluster).items():
         for dataset in pool.datasets if not on or node in on else ():
             match = RAM_STATE_NAME.fullmatch(dataset.rpartition("/")[2])
             if match is None:
@@ -208,14 +208,14 @@ def _ram_orphans(
                 if volume.partition(":")[0] in storages
             }:
                 continue
-            orphan = Orphan(kind, node, vmid, dataset, name, _size(facts, node, dataset), command="")
-            doubt = _backup_doubt(facts, vmid, dataset, [taken.name for taken in pool.snapshots.get(dataset, ())])
-            yield doubt.applied_to(_candidate(facts, orphan, dataset))
+            orphan = Orphan(kind, node, vmid, dataset, name, _size(cluster, node, dataset), command="")
+            doubt = _backup_doubt(cluster, vmid, dataset, [taken.name for taken in pool.snapshots.get(dataset, ())])
+            yield doubt.applied_to(_candidate(cluster, orphan, dataset))
 
 
-def _is_configured(facts: Cluster, dataset: str, name: str) -> bool:
+def _is_configured(cluster: Cluster, dataset: str, name: str) -> bool:
     """Check whether any guest that uses a volume of this name needs the snapshot, whatever the volume's VMID is."""
-    return any(name in expected_snapshots(user) for user in users_of(facts, dataset))
+    return any(name in expected_snapshots(user) for user in users_of(cluster, dataset))
 
 
 def _kind(name: str, replication: ReplicationView) -> OrphanKind | None:
@@ -227,25 +227,25 @@ def _kind(name: str, replication: ReplicationView) -> OrphanKind | None:
     return None if known else OrphanKind.NO_JOB
 
 
-def _snapshot_candidate(facts: Cluster, kind: OrphanKind, place: GuestLocation, dataset: str, name: str) -> Candidate:
+def _snapshot_candidate(cluster: Cluster, kind: OrphanKind, place: GuestLocation, dataset: str, name: str) -> Candidate:
     node, vmid = place
     full = f"{dataset}@{name}"
-    return _candidate(facts, Orphan(kind, node, vmid, dataset, name, _size(facts, node, full), command=""), full)
+    return _candidate(cluster, Orphan(kind, node, vmid, dataset, name, _size(cluster, node, full), command=""), full)
 
 
-def _candidate(facts: Cluster, orphan: Orphan, destroyed: str) -> Candidate:
+def _candidate(cluster: Cluster, orphan: Orphan, destroyed: str) -> Candidate:
     """Return the candidate for an orphan on ZFS. *destroyed* is the full name of its snapshot or volume."""
     return Candidate(
         orphan,
         f"zfs destroy {shlex.quote(destroyed)}",
         _list_command(orphan.dataset),
-        _storages_of(facts, orphan.dataset),
+        _storages_of(cluster, orphan.dataset),
         deletes_volume=destroyed == orphan.dataset,
     )
 
 
-def _storages_of(facts: Cluster, dataset: str) -> tuple[str, ...]:
-    storages, parent = facts.storages.or_else({}), dataset.rpartition("/")[0]
+def _storages_of(cluster: Cluster, dataset: str) -> tuple[str, ...]:
+    storages, parent = cluster.storages.or_else({}), dataset.rpartition("/")[0]
     return tuple(name for name, storage in storages.items() if is_local_zfs(storage) and storage.get("pool") == parent)
 
 
@@ -253,6 +253,6 @@ def _list_command(dataset: str) -> str:
     return f"zfs list -r -t all -o name,used,creation {shlex.quote(dataset)}"
 
 
-def _size(facts: Cluster, node: str, name: str) -> int | None:
-    sizes = next(node_facts.get(SNAPSHOT_SIZES) for node_facts in facts.responding_nodes if node_facts.name == node)
+def _size(cluster: Cluster, node: str, name: str) -> int | None:
+    sizes = next(node_facts.get(SNAPSHOT_SIZES) for node_facts in cluster.responding_nodes if node_facts.name == node)
     return sizes.or_else({}).get(name) if sizes else None

@@ -33,12 +33,12 @@ _PREVENTS_SAVING_RAM = re.compile(r"hostpci[0-9]+|virtiofs[0-9]+|amd-sev|intel-t
 """Options that prevent saving a VM's RAM. A mapped PCI device does not necessarily prevent it."""
 
 
-def creation_obstacles(facts: Cluster, guest: Guest, *, ram: bool) -> Iterator[Obstacle]:
+def creation_obstacles(cluster: Cluster, guest: Guest, *, ram: bool) -> Iterator[Obstacle]:
     """Yield why ``qm snapshot`` or ``pct snapshot`` would fail."""
     options = guest.conf.options if guest.conf else ()
-    if storages := node_storages(facts, guest.node):
+    if storages := node_storages(cluster, guest.node):
         for key, volume in _volumes(option for option in options if option[0] != "vmstate"):
-            if obstacle := _disk_obstacle(guest, storages, key, volume) or _chain_obstacle(facts, guest, key, volume):
+            if obstacle := _disk_obstacle(guest, storages, key, volume) or _chain_obstacle(cluster, guest, key, volume):
                 yield obstacle
     for key, value in options if ram and can_save_ram(guest) else ():
         if _PREVENTS_SAVING_RAM.fullmatch(key) and not (key.startswith("hostpci") and "mapping=" in value):
@@ -46,13 +46,13 @@ def creation_obstacles(facts: Cluster, guest: Guest, *, ram: bool) -> Iterator[O
 
 
 def deletion_obstacles(
-    facts: Cluster, guest: Guest, names: Iterable[str], *, after_snapshot: bool = False
+    cluster: Cluster, guest: Guest, names: Iterable[str], *, after_snapshot: bool = False
 ) -> dict[str, Obstacle]:
     """Return why the deletion of each of the snapshots *names* would fail.
 
     *after_snapshot* means that a new snapshot is taken before the deletions.
     """
-    storages, conf, wanted = node_storages(facts, guest.node), guest.conf, frozenset(names)
+    storages, conf, wanted = node_storages(cluster, guest.node), guest.conf, frozenset(names)
     if storages is None or conf is None or not wanted:
         return {}
     snapshots = [snapshot for snapshot in conf.snapshots if snapshot.name in wanted]
@@ -61,23 +61,23 @@ def deletion_obstacles(
         option: obstacle
         for option in frozenset[tuple[str, str]]().union(*(snapshot.options for snapshot in snapshots))
         for key, volume in _volumes((option,))
-        if (obstacle := _storage_obstacle(guest, storages, key, volume) or _chain_obstacle(facts, guest, key, volume))
+        if (obstacle := _storage_obstacle(guest, storages, key, volume) or _chain_obstacle(cluster, guest, key, volume))
     }
-    by_replication, parent = _replication_obstacle(facts, guest, storages), conf.get("parent")
+    by_replication, parent = _replication_obstacle(cluster, guest, storages), conf.get("parent")
     found = {}
     for snapshot in snapshots:
         obstacle = next(filter(None, map(by_option.get, snapshot.options)), None) if by_option else None
         if not obstacle and snapshot.name == parent and not after_snapshot:
-            obstacle = _tpm_obstacle(facts, guest, snapshot)
+            obstacle = _tpm_obstacle(cluster, guest, snapshot)
         # An incomplete snapshot is deleted by force, which skips the check of the replication jobs.
         if obstacle := obstacle or (None if snapshot.snapstate == "prepare" else by_replication):
             found[snapshot.name] = obstacle
     return found
 
 
-def rollback_obstacles(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Obstacle]:
+def rollback_obstacles(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Obstacle]:
     """Yield why a rollback to *snapshot* would fail, apart from newer snapshots and missing data."""
-    if storages := node_storages(facts, guest.node):
+    if storages := node_storages(cluster, guest.node):
         yield from filter(None, (_storage_obstacle(guest, storages, *disk) for disk in _volumes(snapshot.options)))
     # qm rolls the disks back, and then fails to list a newer host device as unused. The VM stays stopped and locked.
     saved = {volume for _, volume in _volumes(snapshot.options)}
@@ -91,14 +91,14 @@ def rollback_obstacles(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) ->
             yield Obstacle(why, Need.HOST_PATH, (key,), fix)
 
 
-def name_conflicts_on_disk(facts: Cluster, guests: Iterable[Guest], name: str) -> Mapping[int, str]:
+def name_conflicts_on_disk(cluster: Cluster, guests: Iterable[Guest], name: str) -> Mapping[int, str]:
     """Return the guests that have a snapshot *name* on a disk but not in their configuration, each with a message.
 
-    *facts* need REPLICATION_CONFIG, ZFS and VOLUMES.
+    The facts need REPLICATION_CONFIG, ZFS and VOLUMES.
     """
-    storages, found = facts.storages.or_else({}), {}
+    storages, found = cluster.storages.or_else({}), {}
     for guest in guests:
-        pool = pools_by_node(facts).get(guest.node)
+        pool = pools_by_node(cluster).get(guest.node)
         if guest.conf is None or any(snapshot.name == name for snapshot in guest.conf.snapshots):
             continue
         own_disks = (
@@ -109,7 +109,7 @@ def name_conflicts_on_disk(facts: Cluster, guests: Iterable[Guest], name: str) -
             disk for disk in disks if pool and any(snapshot.name == name for snapshot in pool.snapshots.get(disk, ()))
         ]
         volumes = (f"{storage}:{volume}" for storage, volume in volumes_of(guest.conf))
-        conflicting += (volume for volume in volumes if is_snapshot_listed(facts, guest.node, volume, name))
+        conflicting += (volume for volume in volumes if is_snapshot_listed(cluster, guest.node, volume, name))
         if conflicting:
             found[guest.vmid] = (
                 f"snapshot {name} exists on {', '.join(conflicting)}, but not in the guest's configuration"
@@ -143,18 +143,18 @@ def _storage_obstacle(guest: Guest, storages: NodeStorages, key: str, volume: st
     return storages.obstacle(key, name)
 
 
-def _is_live_chain(facts: Cluster, guest: Guest, volume: str) -> bool:
+def _is_live_chain(cluster: Cluster, guest: Guest, volume: str) -> bool:
     """Check whether *volume* is a volume chain that the running VM has open."""
     if not (volume.endswith(".qcow2") and guest.conf and can_save_ram(guest)):
         return False
-    storage = facts.storages.value.get(volume.partition(":")[0])
+    storage = cluster.storages.value.get(volume.partition(":")[0])
     return is_volume_chain(storage, volume) and volume in dict(_volumes(guest.conf.options)).values()
 
 
-def _chain_obstacle(facts: Cluster, guest: Guest, key: str, volume: str) -> Obstacle | None:
-    if guest.conf is None or not _is_live_chain(facts, guest, volume):
+def _chain_obstacle(cluster: Cluster, guest: Guest, key: str, volume: str) -> Obstacle | None:
+    if guest.conf is None or not _is_live_chain(cluster, guest, volume):
         return None
-    node = facts.responding_node(guest.node)
+    node = cluster.responding_node(guest.node)
     qemu = seen.or_none if node and (seen := node.get(QEMU_VERSIONS)) else None
     machine = (qemu.running.get(guest.vmid) if qemu else None) or pinned_version(guest.conf.get("machine") or "")
     if machine is None or machine >= _LIVE_CHAINS_SINCE:
@@ -165,8 +165,8 @@ def _chain_obstacle(facts: Cluster, guest: Guest, key: str, volume: str) -> Obst
     return Obstacle(why, Need.SHUTDOWN, (key,), (upgrade, _shut_down(guest)))
 
 
-def _tpm_obstacle(facts: Cluster, guest: Guest, newest: GuestSnapshot) -> Obstacle | None:
-    if not _is_live_chain(facts, guest, first_volume(newest.get("tpmstate0") or "")):
+def _tpm_obstacle(cluster: Cluster, guest: Guest, newest: GuestSnapshot) -> Obstacle | None:
+    if not _is_live_chain(cluster, guest, first_volume(newest.get("tpmstate0") or "")):
         return None
     why = f"tpmstate0 is a volume chain, whose newest snapshot ({newest.name}) is in use while the VM runs"
     return Obstacle(why, Need.SHUTDOWN, ("tpmstate0",), (_shut_down(guest),))
@@ -177,13 +177,13 @@ def _shut_down(guest: Guest) -> NextStep:
 
 
 @cached_per_facts
-def _replicated_guests(facts: Cluster) -> frozenset[int]:
-    return frozenset(job.guest for job in facts.replication.jobs)
+def _replicated_guests(cluster: Cluster) -> frozenset[int]:
+    return frozenset(job.guest for job in cluster.replication.jobs)
 
 
-def _replication_obstacle(facts: Cluster, guest: Guest, storages: NodeStorages) -> Obstacle | None:
+def _replication_obstacle(cluster: Cluster, guest: Guest, storages: NodeStorages) -> Obstacle | None:
     """Return why Proxmox VE cannot list the guest's replicated volumes, which it does before every deletion."""
-    if guest.conf is None or guest.vmid not in _replicated_guests(facts):
+    if guest.conf is None or guest.vmid not in _replicated_guests(cluster):
         return None
     for volume in replicated_volumes(guest.vmid, guest.conf, storages.defined):
         if volume.missing_storage and not volume.excluded:

@@ -53,23 +53,23 @@ class DeletionBlockers:
     unread_replicas: tuple[str, ...] = ()
 
 
-def deletion_blockers(facts: Cluster, guest: Guest, names: Iterable[str]) -> DeletionBlockers:
-    """Return what blocks the deletion of the snapshots *names*. *facts* need REPLICATION, ZFS and ZFS_REFERENCES."""
-    cache, key = _blocker_cache(facts), (guest.vmid, frozenset(names))
+def deletion_blockers(cluster: Cluster, guest: Guest, names: Iterable[str]) -> DeletionBlockers:
+    """Return what blocks the deletion of the snapshots *names*. The facts need REPLICATION, ZFS and ZFS_REFERENCES."""
+    cache, key = _blocker_cache(cluster), (guest.vmid, frozenset(names))
     if key not in cache:
         snapshots = [snapshot for snapshot in guest.conf.snapshots if snapshot.name in key[1]] if guest.conf else []
-        cache[key] = _deletion_blockers(facts, guest, snapshots)
+        cache[key] = _deletion_blockers(cluster, guest, snapshots)
     return cache[key]
 
 
 @cached_per_facts
-def _blocker_cache(_facts: Cluster) -> dict[tuple[int, frozenset[str]], DeletionBlockers]:
+def _blocker_cache(_cluster: Cluster) -> dict[tuple[int, frozenset[str]], DeletionBlockers]:
     """Return the initially empty cache that the findings and the premise share."""
     return {}
 
 
-def _deletion_blockers(facts: Cluster, guest: Guest, snapshots: Sequence[GuestSnapshot]) -> DeletionBlockers:
-    storages = facts.storages.or_none
+def _deletion_blockers(cluster: Cluster, guest: Guest, snapshots: Sequence[GuestSnapshot]) -> DeletionBlockers:
+    storages = cluster.storages.or_none
     # A guest's snapshots mostly refer to the same few disks, so each distinct option is evaluated only once.
     merged = GuestConf("", tuple({option for snapshot in snapshots for option in snapshot.options}), (), ())
     if storages is None:
@@ -77,25 +77,25 @@ def _deletion_blockers(facts: Cluster, guest: Guest, snapshots: Sequence[GuestSn
     disks, saved_ram = sorted(set(zfs_datasets(merged, storages))), _saved_ram(snapshots, storages)
     names, datasets = {snapshot.name for snapshot in snapshots}, (*disks, *saved_ram)
     findings: dict[str, list[Finding]] = {}
-    for node, on_node in _copies(facts, guest, datasets).items():
-        for name, references in _permanent_by_name(_snapshot_references(facts, node, on_node, saved_ram)).items():
+    for node, on_node in _copies(cluster, guest, datasets).items():
+        for name, references in _permanent_by_name(_snapshot_references(cluster, node, on_node, saved_ram)).items():
             if name in names:
                 findings.setdefault(name, []).append(_in_use_finding(guest, name, node, references))
-    unread = unread_replicas(facts, guest, datasets)
-    if guest.node not in _references_by_node(facts):
+    unread = unread_replicas(cluster, guest, datasets)
+    if guest.node not in _references_by_node(cluster):
         recheck = tuple((snapshot.name, f"{disk}@{snapshot.name}") for snapshot in snapshots for disk in disks)
         return DeletionBlockers(findings, recheck, unread_replicas=unread)
-    own = _snapshot_references(facts, guest.node, datasets, saved_ram)
+    own = _snapshot_references(cluster, guest.node, datasets, saved_ram)
     recheck = tuple((name, reference.name) for name, reference in own if name in names and not reference.is_permanent)
-    return DeletionBlockers(findings, recheck, why_unread(facts, guest.node, datasets), unread)
+    return DeletionBlockers(findings, recheck, why_unread(cluster, guest.node, datasets), unread)
 
 
 def _snapshot_references(
-    facts: Cluster, node: str, datasets: Iterable[str], saved_ram: Mapping[str, str]
+    cluster: Cluster, node: str, datasets: Iterable[str], saved_ram: Mapping[str, str]
 ) -> Iterator[tuple[str, Reference]]:
     """Yield each held or cloned ZFS snapshot of *datasets*, with the guest snapshot whose deletion destroys it."""
     for dataset in datasets:
-        for reference in _references_of(facts, node, dataset):
+        for reference in _references_of(cluster, node, dataset):
             if reference.snapshot:
                 # The volume with a snapshot's RAM is destroyed together with all of its own snapshots.
                 yield saved_ram.get(dataset, reference.snapshot), reference
@@ -119,22 +119,22 @@ def _saved_ram(snapshots: Iterable[GuestSnapshot], storages: Mapping[str, Storag
     }
 
 
-def rollback_points(facts: Cluster, node: str, datasets: Iterable[str], name: str) -> RollbackPoints:
+def rollback_points(cluster: Cluster, node: str, datasets: Iterable[str], name: str) -> RollbackPoints:
     """Return the position of snapshot *name* on each of the node's *datasets* that has it."""
-    pool = pools_by_node(facts).get(node)
+    pool = pools_by_node(cluster).get(node)
     on_disk = (snapshot for dataset in datasets for snapshot in (pool.snapshots.get(dataset, ()) if pool else ()))
     return tuple((snapshot.dataset, snapshot.txg) for snapshot in on_disk if snapshot.name == name)
 
 
 def rollback_blocker_findings(
-    facts: Cluster, guest: Guest, datasets: Sequence[str], name: str, *, deleted_first: Collection[str]
+    cluster: Cluster, guest: Guest, datasets: Sequence[str], name: str, *, deleted_first: Collection[str]
 ) -> Iterator[Finding]:
     """Yield the permanent references that are newer than snapshot *name*, such as holds on replication snapshots.
 
     The snapshots in *deleted_first* are left to :func:`deletion_blockers`.
     """
-    for node, on_node in _copies(facts, guest, datasets).items():
-        later = _newer_than(facts, node, rollback_points(facts, node, on_node, name))
+    for node, on_node in _copies(cluster, guest, datasets).items():
+        later = _newer_than(cluster, node, rollback_points(cluster, node, on_node, name))
         found = _permanent_by_name((reference.snapshot, reference) for reference in later)
         bookmarks = [bookmark.name for bookmark in found.pop("", ())]
         # zfs recv ignores the bookmarks of a replica.
@@ -145,44 +145,44 @@ def rollback_blocker_findings(
                 yield _in_use_finding(guest, newer, node, references)
 
 
-def why_unread(facts: Cluster, node: str, datasets: Collection[str]) -> str:
+def why_unread(cluster: Cluster, node: str, datasets: Collection[str]) -> str:
     """Return why the snapshots or references of the node's *datasets* are unknown, or an empty string."""
     if not datasets:
         return ""
-    pool = pools_by_node(facts).get(node)
+    pool = pools_by_node(cluster).get(node)
     if pool is None:
         return f"the ZFS snapshots on {node} could not be read"
-    return _why_unlisted(node, datasets, pool.datasets) or _why_references_unread(facts, node, datasets)
+    return _why_unlisted(node, datasets, pool.datasets) or _why_references_unread(cluster, node, datasets)
 
 
-def unread_replicas(facts: Cluster, guest: Guest, datasets: Sequence[str]) -> tuple[str, ...]:
+def unread_replicas(cluster: Cluster, guest: Guest, datasets: Sequence[str]) -> tuple[str, ...]:
     """Return the replication targets on which the guest's *datasets* could not be checked."""
-    copies = _copies(facts, guest, datasets)
-    return tuple(node for node in copies if node != guest.node and why_unread(facts, node, copies[node]))
+    copies = _copies(cluster, guest, datasets)
+    return tuple(node for node in copies if node != guest.node and why_unread(cluster, node, copies[node]))
 
 
-def snapshots_are_unreferenced(facts: Cluster, *, node: str, snapshots: Collection[str]) -> Verdict:
+def snapshots_are_unreferenced(cluster: Cluster, *, node: str, snapshots: Collection[str]) -> Verdict:
     """Check that the *snapshots*, given as ``DATASET@NAME``, have neither holds nor clones."""
     datasets = sorted({snapshot.partition("@")[0] for snapshot in snapshots})
-    found = (reference for dataset in datasets for reference in _references_of(facts, node, dataset))
-    return _verdict(facts, node, datasets, [reference for reference in found if reference.name in snapshots])
+    found = (reference for dataset in datasets for reference in _references_of(cluster, node, dataset))
+    return _verdict(cluster, node, datasets, [reference for reference in found if reference.name in snapshots])
 
 
-def has_no_newer_references(facts: Cluster, *, node: str, points: RollbackPoints) -> Verdict:
+def has_no_newer_references(cluster: Cluster, *, node: str, points: RollbackPoints) -> Verdict:
     """Check that no bookmark, held snapshot or cloned snapshot is newer than the target of a rollback."""
-    return _verdict(facts, node, [dataset for dataset, _ in points], list(_newer_than(facts, node, points)))
+    return _verdict(cluster, node, [dataset for dataset, _ in points], list(_newer_than(cluster, node, points)))
 
 
-def _verdict(facts: Cluster, node: str, datasets: Collection[str], blocking: Sequence[Reference]) -> Verdict:
-    if reason := _why_references_unread(facts, node, datasets):
+def _verdict(cluster: Cluster, node: str, datasets: Collection[str], blocking: Sequence[Reference]) -> Verdict:
+    if reason := _why_references_unread(cluster, node, datasets):
         return unmet(reason)
     if permanent := [line for reference in blocking for line in _describe(reference)]:
         return failed_permanently(f"{node}: {listed(permanent)}")
     return unmet(f"{node}: {blocking[0].name} is held, probably by a running zfs send") if blocking else MET
 
 
-def _why_references_unread(facts: Cluster, node: str, datasets: Collection[str]) -> str:
-    references = _references_by_node(facts).get(node)
+def _why_references_unread(cluster: Cluster, node: str, datasets: Collection[str]) -> str:
+    references = _references_by_node(cluster).get(node)
     if references is None:
         return f"the ZFS holds, clones and bookmarks on {node} could not be read"
     return _why_unlisted(node, datasets, references.pools)
@@ -195,24 +195,24 @@ def _why_unlisted(node: str, datasets: Iterable[str], listing: Collection[str]) 
 
 
 @cached_per_facts
-def _references_by_node(facts: Cluster) -> Mapping[str, ZfsReferences | None]:
+def _references_by_node(cluster: Cluster) -> Mapping[str, ZfsReferences | None]:
     """Return the references of each responding node, or None if they could not be read."""
-    return {node.name: node[ZFS_REFERENCES].or_none for node in facts.responding_nodes}
+    return {node.name: node[ZFS_REFERENCES].or_none for node in cluster.responding_nodes}
 
 
-def _references_of(facts: Cluster, node: str, dataset: str) -> tuple[Reference, ...]:
-    references = _references_by_node(facts).get(node)
+def _references_of(cluster: Cluster, node: str, dataset: str) -> tuple[Reference, ...]:
+    references = _references_by_node(cluster).get(node)
     return references.by_dataset.get(dataset, ()) if references else ()
 
 
-def _newer_than(facts: Cluster, node: str, points: RollbackPoints) -> Iterator[Reference]:
+def _newer_than(cluster: Cluster, node: str, points: RollbackPoints) -> Iterator[Reference]:
     for dataset, txg in points:
-        yield from (reference for reference in _references_of(facts, node, dataset) if reference.txg > txg)
+        yield from (reference for reference in _references_of(cluster, node, dataset) if reference.txg > txg)
 
 
-def _copies(facts: Cluster, guest: Guest, datasets: Sequence[str]) -> Mapping[str, Sequence[str]]:
+def _copies(cluster: Cluster, guest: Guest, datasets: Sequence[str]) -> Mapping[str, Sequence[str]]:
     """Map the guest's node to *datasets*, and each replication target to the datasets that are replicated."""
-    view = facts.replication
+    view = cluster.replication
     targets = [effective_target(view, job) for job in view.jobs_of(guest.vmid) if not job.remove_job]
     if not targets or guest.conf is None:
         return {guest.node: datasets}

@@ -162,9 +162,9 @@ class RollbackGuest(Procedure[Premise]):
         """Require the guest and the snapshot name, because all data written since the snapshot is lost."""
         return Confirmation(f"{self.guest} {self.snapshot}")
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         """Return the data that is lost and the guest's downtime."""
-        guest = select_single_guest(facts, self.guest)
+        guest = select_single_guest(cluster, self.guest)
         snapshot, name = require_snapshot(guest, self.snapshot), premise.place.label
         lines = [f"{name} loses all data written since {taken_at(snapshot) or f'snapshot {self.snapshot}'}"]
         if guest.state is not GuestState.STOPPED:
@@ -179,44 +179,46 @@ class RollbackGuest(Procedure[Premise]):
             lines.append("the lock of an interrupted rollback is removed")
         if premise.newer.names:
             lines.append(f"newer snapshots are deleted: {listed(premise.newer.names)}")
-        return (*lines, *guest_stop_impact(facts, _interrupted(guest)))
+        return (*lines, *guest_stop_impact(cluster, _interrupted(guest)))
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        guest = select_single_guest(facts, self.guest)
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        guest = select_single_guest(cluster, self.guest)
         snapshot = require_snapshot(guest, self.snapshot)
         # A rollback removes each thin volume before it creates the new one.
         storages = [storage for storage, _ in volumes_of(snapshot)]
-        yield from unwritable_pool_findings(facts, [(guest.vmid, guest.node, storages)])
-        yield from full_pool_findings(facts, [(guest.vmid, guest.node, storages)])
-        findings = tuple(rollback_findings(facts, guest, snapshot))
+        yield from unwritable_pool_findings(cluster, [(guest.vmid, guest.node, storages)])
+        yield from full_pool_findings(cluster, [(guest.vmid, guest.node, storages)])
+        findings = tuple(rollback_findings(cluster, guest, snapshot))
         yield from findings
-        yield from guest_stop_findings(facts, _interrupted(guest))
-        yield from blocking_import_findings(facts, ((guest.node, guest.vmid),))
-        if _requested_ha_state(facts, guest) is None:
+        yield from guest_stop_findings(cluster, _interrupted(guest))
+        yield from blocking_import_findings(cluster, ((guest.node, guest.vmid),))
+        if _requested_ha_state(cluster, guest) is None:
             message = f"could not read whether guest {guest.vmid} is an HA resource"
             yield HA_RESOURCES_UNKNOWN.finding(str(guest.vmid), message)
         # Unread disks refuse the rollback, so the operator is not asked to accept them for the deletions.
-        unread = why_disks_unread(facts, guest, snapshot)
-        newer = () if unread else blocking_snapshots(facts, guest, snapshot).configured
-        deletions = [(_during_deletions(facts, guest, newer), newer)]
-        yield from (finding for finding in removal_findings(facts, deletions) if finding not in findings)
+        unread = why_disks_unread(cluster, guest, snapshot)
+        newer = () if unread else blocking_snapshots(cluster, guest, snapshot).configured
+        deletions = [(_during_deletions(cluster, guest, newer), newer)]
+        yield from (finding for finding in removal_findings(cluster, deletions) if finding not in findings)
 
-    def premise(self, facts: Cluster) -> Premise:
-        guest = select_single_guest(facts, self.guest)
+    def premise(self, cluster: Cluster) -> Premise:
+        guest = select_single_guest(cluster, self.guest)
         snapshot = require_snapshot(guest, self.snapshot)
         # A rollback may start the guest, and restores the snapshot's onboot setting.
-        require_not_held(facts, guest.vmid)
-        newer = blocking_snapshots(facts, guest, snapshot)
+        require_not_held(cluster, guest.vmid)
+        newer = blocking_snapshots(cluster, guest, snapshot)
         # If the HA state is unknown, a finding refuses the rollback.
-        wanted = _requested_ha_state(facts, guest) or ""
-        jobs = [job_to_run(facts, place) for place in jobs_of(facts, guest) if not why_job_cannot_run(facts, place)]
-        deleting = _during_deletions(facts, guest, newer.configured)
-        newer_deletions = plan_deletions(facts, deleting, newer.configured, self.accepted)
-        given_up = release_guests.resources_in_error(facts, sids=(sid_of(guest),))
+        wanted = _requested_ha_state(cluster, guest) or ""
+        jobs = [
+            job_to_run(cluster, place) for place in jobs_of(cluster, guest) if not why_job_cannot_run(cluster, place)
+        ]
+        deleting = _during_deletions(cluster, guest, newer.configured)
+        newer_deletions = plan_deletions(cluster, deleting, newer.configured, self.accepted)
+        given_up = release_guests.resources_in_error(cluster, sids=(sid_of(guest),))
         place = PlacedGuest(guest.vmid, guest.type, guest.node)
         promise = GuestPromise(guest.vmid, guest.type, self.start or snapshot.vmstate, guest.node)
-        points = references.rollback_points(facts, guest.node, snapshot_datasets(facts, snapshot), self.snapshot)
-        promises = _promises(facts, promise, wanted)
+        points = references.rollback_points(cluster, guest.node, snapshot_datasets(cluster, snapshot), self.snapshot)
+        promises = _promises(cluster, promise, wanted)
         # Snapshots cannot be deleted while the guest has that lock, and the guest must stay locked until the rollback.
         repeats = guest.lock == _LOCK and not newer.configured
         stops_first = deleting.state is not guest.state
@@ -254,10 +256,10 @@ class RollbackGuest(Procedure[Premise]):
     def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
         return (premise.place.vmid,)
 
-    def _obstacles(self, facts: Cluster, guest: Guest) -> Iterator[Obstacle]:
+    def _obstacles(self, cluster: Cluster, guest: Guest) -> Iterator[Obstacle]:
         for snapshot in guest.conf.snapshots if guest.conf else ():
             if snapshot.name == self.snapshot:
-                yield from rollback_obstacles(facts, guest, snapshot)
+                yield from rollback_obstacles(cluster, guest, snapshot)
 
     def _task(self, place: PlacedGuest) -> str:
         return f"rollback-{place.vmid}-{self.now}"
@@ -315,9 +317,9 @@ def _interrupted(guest: Guest) -> tuple[int, ...]:
     return () if guest.state is GuestState.STOPPED else (guest.vmid,)
 
 
-def _during_deletions(facts: Cluster, guest: Guest, names: Sequence[str]) -> Guest:
+def _during_deletions(cluster: Cluster, guest: Guest, names: Sequence[str]) -> Guest:
     """Return the guest as stopped if the deletion of *names* requires that. The rollback would stop it anyway."""
-    must_stop = any(obstacle.need is Need.SHUTDOWN for obstacle in deletion_obstacles(facts, guest, names).values())
+    must_stop = any(obstacle.need is Need.SHUTDOWN for obstacle in deletion_obstacles(cluster, guest, names).values())
     return replace(guest, state=GuestState.STOPPED) if must_stop else guest
 
 
@@ -329,42 +331,42 @@ def _with_reference_gate(step: ActionStep, premise: Premise) -> ActionStep:
     return step.with_gate(check, reads={ZFS_REFERENCES})
 
 
-def _promises(facts: Cluster, after_rollback: GuestPromise, requested_state: str) -> tuple[GuestPromise, ...]:
+def _promises(cluster: Cluster, after_rollback: GuestPromise, requested_state: str) -> tuple[GuestPromise, ...]:
     """Return the guest's final state. HA enforces its requested state, and may start the guest on another node."""
     if requested_state in ("", release_guests.IGNORED):
         return (after_rollback,)
     by_ha = replace(after_rollback, running=requested_state not in ("stopped", release_guests.DISABLED), node="")
     # An inactive HA may become active at any time, so only a state that it would not change can be promised.
-    return (by_ha,) if crm_commands.crm_accepts_commands(facts).met or by_ha.running == after_rollback.running else ()
+    return (by_ha,) if crm_commands.crm_accepts_commands(cluster).met or by_ha.running == after_rollback.running else ()
 
 
-def _requested_ha_state(facts: Cluster, guest: Guest) -> str | None:
+def _requested_ha_state(cluster: Cluster, guest: Guest) -> str | None:
     """Return the guest's requested HA state: empty if it is not an HA resource, and None if that is unknown."""
     try:
-        return release_guests.requested_state(facts, sid=sid_of(guest))
+        return release_guests.requested_state(cluster, sid=sid_of(guest))
     except ValueError:
         return None
 
 
-def is_free_to_roll_back(facts: Cluster, *, node: str, vmid: int, task: str, repeats: bool) -> Verdict:
+def is_free_to_roll_back(cluster: Cluster, *, node: str, vmid: int, task: str, repeats: bool) -> Verdict:
     """Check that the guest can be changed.
 
     A stale rollback lock does not block if the plan has shown it (*repeats*), or if this run's *task* has failed.
     """
-    attempt = tasks.task_on(facts, node=node, task=task)
+    attempt = tasks.task_on(cluster, node=node, task=task)
     removable = (_LOCK,) if repeats or (attempt is not None and attempt.failure) else ()
-    return guest_marks.is_free_to_change(facts, node=node, vmid=vmid, removable_locks=removable)
+    return guest_marks.is_free_to_change(cluster, node=node, vmid=vmid, removable_locks=removable)
 
 
-def rollback_succeeded(facts: Cluster, *, node: str, vmid: int, task: str) -> Verdict:
+def rollback_succeeded(cluster: Cluster, *, node: str, vmid: int, task: str) -> Verdict:
     """Check that the rollback task succeeded. A failure due to a lock, a busy disk or lost quorum may be retried."""
-    verdict = tasks.not_failed(facts, node=node, task=task)
+    verdict = tasks.not_failed(cluster, node=node, task=task)
     if verdict.met or not verdict.final:
         return verdict
     why = verdict.why
     if busy := _BUSY_DATASET.search(why):
         why += f"; find what uses the dataset on {node}: {_users_command(busy[1])}"
-    guest = guest_marks.marked_guest(facts, node=node, vmid=vmid)
+    guest = guest_marks.marked_guest(cluster, node=node, vmid=vmid)
     can_retry = guest is not None and guest.conf is not None and guest.conf.get("lock") in (None, _LOCK)
     return failed_permanently(why, transient=can_retry and guest_marks.is_transient_failure(verdict.why))
 
@@ -376,14 +378,14 @@ def _users_command(dataset: str) -> str:
     return f"lsblk /dev/zvol/{dataset}; fuser -v /dev/zvol/{dataset}"
 
 
-def current_parent_is(facts: Cluster, *, node: str, vmid: int, name: str, task: str) -> Verdict:
+def current_parent_is(cluster: Cluster, *, node: str, vmid: int, name: str, task: str) -> Verdict:
     """Check that the snapshot *name* is the parent of the guest's current state, as the rollback *task* leaves it."""
-    guest = guest_marks.marked_guest(facts, node=node, vmid=vmid)
+    guest = guest_marks.marked_guest(cluster, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
-        return guest_marks.why_unread(facts, node=node, vmid=vmid)
+        return guest_marks.why_unread(cluster, node=node, vmid=vmid)
     if guest.conf.get("parent") == name:
         return MET
     label = f"{TYPE_LABELS[guest.type]} {vmid}"
-    if tasks.not_failed(facts, node=node, task=task).met:
+    if tasks.not_failed(cluster, node=node, task=task).met:
         return blocked(f"the rollback task has ended, but the parent snapshot of {label} is not {name}")
     return unmet(f"{label} has not been rolled back: its parent snapshot is not {name}")

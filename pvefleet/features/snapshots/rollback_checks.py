@@ -72,13 +72,13 @@ def require_snapshot(guest: Guest, name: str) -> GuestSnapshot:
     return found
 
 
-def blocking_snapshots(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> BlockingSnapshots:
-    """Return the newer snapshots that block a rollback to *snapshot*. *facts* need ZFS and REPLICATION."""
-    pool, storages = pools_by_node(facts).get(guest.node), facts.storages.or_else({})
+def blocking_snapshots(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -> BlockingSnapshots:
+    """Return the newer snapshots that block a rollback to *snapshot*. The facts need ZFS and REPLICATION."""
+    pool, storages = pools_by_node(cluster).get(guest.node), cluster.storages.or_else({})
     snaptimes = {configured.name: configured.snaptime or 0 for configured in guest.conf.snapshots} if guest.conf else {}
     newer = dict.fromkeys(_newer_in_config(guest, snapshot, storages), 0)
     foreign = []
-    replication = facts.replication
+    replication = cluster.replication
     may_have_job = replication.file is None or any(job.guest == guest.vmid for job in replication.jobs)
     for dataset in zfs_datasets(snapshot, storages):
         on_disk = pool.snapshots.get(dataset, ()) if pool else ()
@@ -95,16 +95,16 @@ def blocking_snapshots(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) ->
     return BlockingSnapshots(tuple(newest_first), tuple(foreign))
 
 
-def snapshot_datasets(facts: Cluster, snapshot: GuestSnapshot) -> tuple[str, ...]:
+def snapshot_datasets(cluster: Cluster, snapshot: GuestSnapshot) -> tuple[str, ...]:
     """Return the local ZFS datasets that a rollback to *snapshot* changes."""
-    return zfs_datasets(snapshot, facts.storages.or_else({}))
+    return zfs_datasets(snapshot, cluster.storages.or_else({}))
 
 
-def why_disks_unread(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> str:
+def why_disks_unread(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -> str:
     """Return why blockers on the ZFS disks to roll back would go unnoticed, or an empty string."""
-    if not facts.storages.is_read:
+    if not cluster.storages.is_read:
         return "storage.cfg could not be read"
-    return references.why_unread(facts, guest.node, snapshot_datasets(facts, snapshot))
+    return references.why_unread(cluster, guest.node, snapshot_datasets(cluster, snapshot))
 
 
 def _newer_in_config(guest: Guest, snapshot: GuestSnapshot, storages: Mapping[str, Storage]) -> Iterator[str]:
@@ -120,29 +120,29 @@ def _newer_in_config(guest: Guest, snapshot: GuestSnapshot, storages: Mapping[st
             yield other.name
 
 
-def rollback_findings(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Finding]:
+def rollback_findings(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Finding]:
     """Yield findings for what blocks the rollback and for what it destroys."""
     subject, name = str(guest.vmid), f"{TYPE_LABELS[guest.type]} {guest.vmid}"
-    writable = cluster_health.is_pmxcfs_writable(facts, node=guest.node)
+    writable = cluster_health.is_pmxcfs_writable(cluster, node=guest.node)
     if not writable.met:
         message = f"the rollback would stop {name} and then fail: {writable.why}"
         yield ROLLBACK_WOULD_STOP_AND_FAIL.finding(subject, message)
     if snapshot.snapstate:
         yield ROLLBACK_IMPOSSIBLE.finding(subject, f"cannot roll back {name}: snapshot {snapshot.name} is incomplete")
         return
-    if obstacle := next(rollback_obstacles(facts, guest, snapshot), None):
+    if obstacle := next(rollback_obstacles(cluster, guest, snapshot), None):
         yield ROLLBACK_IMPOSSIBLE.finding(subject, f"cannot roll back {name}: {obstacle.why}", fix=obstacle.fix)
         return
-    if reason := why_disks_unread(facts, guest, snapshot):
+    if reason := why_disks_unread(cluster, guest, snapshot):
         message = f"the snapshots on the disks of {name} could not be read on {guest.node}"
         yield ROLLBACK_BLOCKERS_UNKNOWN.finding(subject, message, [reason], node=guest.node)
         return
-    yield from unread_volume_findings(facts, guest, snapshot)
-    datasets = snapshot_datasets(facts, snapshot)
-    with_snapshot = dict(references.rollback_points(facts, guest.node, datasets, snapshot.name))
+    yield from unread_volume_findings(cluster, guest, snapshot)
+    datasets = snapshot_datasets(cluster, snapshot)
+    with_snapshot = dict(references.rollback_points(cluster, guest.node, datasets, snapshot.name))
     missing_on = (
         *(dataset for dataset in datasets if dataset not in with_snapshot),
-        *volume_orphans.volumes_missing_snapshot(facts, guest, snapshot),
+        *volume_orphans.volumes_missing_snapshot(cluster, guest, snapshot),
     )
     if missing_on:
         message = (
@@ -152,19 +152,19 @@ def rollback_findings(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> 
     if guest.state is GuestState.RUNNING:
         message = f"{name} is running; the rollback stops it without a shutdown"
         yield ROLLBACK_STOPS_GUEST.finding(subject, message, node=guest.node, program=PROGRAMS[guest.type])
-    newer = blocking_snapshots(facts, guest, snapshot)
+    newer = blocking_snapshots(cluster, guest, snapshot)
     if newer.configured:
         message = f"rolling back to {snapshot.name} deletes the newer snapshots of {name}"
         yield ROLLBACK_DELETES_SNAPSHOTS.finding(subject, message, newer.configured, snapshot=newer.configured[0])
-    yield from rollback_space_findings(facts, guest, snapshot, deleted_first=newer.configured)
+    yield from rollback_space_findings(cluster, guest, snapshot, deleted_first=newer.configured)
     if newer.foreign:
         yield _unmanaged_finding(guest, newer.foreign)
     yield from references.rollback_blocker_findings(
-        facts, guest, datasets, snapshot.name, deleted_first=newer.configured
+        cluster, guest, datasets, snapshot.name, deleted_first=newer.configured
     )
-    yield from map(unread_replica_finding, references.unread_replicas(facts, guest, datasets))
-    for place in jobs_of(facts, guest):
-        stuck = why_job_cannot_run(facts, place)
+    yield from map(unread_replica_finding, references.unread_replicas(cluster, guest, datasets))
+    for place in jobs_of(cluster, guest):
+        stuck = why_job_cannot_run(cluster, place)
         if stuck:
             yield REPLICA_NOT_ROLLED_BACK.finding(place.job, stuck.message)
         else:

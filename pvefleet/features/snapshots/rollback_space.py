@@ -22,14 +22,14 @@ _GIB = 2**30
 
 
 def rollback_space_findings(
-    facts: Cluster, guest: Guest, snapshot: GuestSnapshot, *, deleted_first: Collection[str]
+    cluster: Cluster, guest: Guest, snapshot: GuestSnapshot, *, deleted_first: Collection[str]
 ) -> Iterator[Finding]:
     """Yield a finding for each storage that lacks the space for the rollback, or whose free space is unknown.
 
     The snapshots in *deleted_first* release their volumes before the rollback.
     """
-    storages, name = facts.storages.value, f"{TYPE_LABELS[guest.type]} {guest.vmid}"
-    free = {listing.storage: listing.free_bytes for listing in storage_listings(facts, guest.node)}
+    storages, name = cluster.storages.value, f"{TYPE_LABELS[guest.type]} {guest.vmid}"
+    free = {listing.storage: listing.free_bytes for listing in storage_listings(cluster, guest.node)}
     deleted = [other for other in (guest.conf.snapshots if guest.conf else ()) if other.name in deleted_first]
     for storage in storages.values():
         # qm waits until each old volume is wiped and removed, so only one disk needs the space at a time.

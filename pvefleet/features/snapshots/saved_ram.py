@@ -41,9 +41,9 @@ def storage_of_memory(conf: GuestConf, storages: Mapping[str, Storage]) -> str:
     return chosen.get(True) or chosen.get(False) or "local"
 
 
-def saved_memory(facts: Cluster, guests: Iterable[Guest]) -> RamStates:
+def saved_memory(cluster: Cluster, guests: Iterable[Guest]) -> RamStates:
     """Return the storage and the volume size for each of *guests* whose RAM can be saved."""
-    storages = facts.storages.value
+    storages = cluster.storages.value
     return {
         guest.vmid: (storage_of_memory(guest.conf, storages), (2 * (memory_mib(guest.conf) or 0) + _EXTRA_MIB) * _MIB)
         for guest in guests
@@ -52,29 +52,29 @@ def saved_memory(facts: Cluster, guests: Iterable[Guest]) -> RamStates:
 
 
 def ram_replication_blockers(
-    facts: Cluster, guests: Iterable[Guest], *, accepted: Collection[str]
+    cluster: Cluster, guests: Iterable[Guest], *, accepted: Collection[str]
 ) -> Mapping[int, str]:
     """Return the VMs of :func:`memory_findings` with the reasons, except those *accepted* as ``CODE:SUBJECT``."""
     found = {}
-    for vmid, reason in _ram_not_replicable(facts, guests).items():
+    for vmid, reason in _ram_not_replicable(cluster, guests).items():
         risk = f"{SAVED_RAM_BREAKS_REPLICATION}:{vmid}"
         if risk not in accepted:
             found[vmid] = f"{reason} ({risk})"
     return found
 
 
-def memory_findings(facts: Cluster, guests: Iterable[Guest]) -> Iterator[Finding]:
-    """Yield a finding for each replicated VM whose saved RAM could not be replicated. *facts* need REPLICATION."""
-    replication = facts.replication
+def memory_findings(cluster: Cluster, guests: Iterable[Guest]) -> Iterator[Finding]:
+    """Yield a finding for each replicated VM whose saved RAM could not be replicated. The facts need REPLICATION."""
+    replication = cluster.replication
     on_zfs = next((storage.id for storage in replication.storages.value.values() if is_local_zfs(storage)), "")
-    for vmid, reason in _ram_not_replicable(facts, guests).items():
+    for vmid, reason in _ram_not_replicable(cluster, guests).items():
         message = f"replication of VM {vmid} would fail: {reason}"
         yield SAVED_RAM_BREAKS_REPLICATION.finding(str(vmid), message, node=replication.node_of(vmid), storage=on_zfs)
 
 
-def _ram_not_replicable(facts: Cluster, guests: Iterable[Guest]) -> Mapping[int, str]:
-    storages = facts.storages.value
-    replicated = {job.guest for job in facts.replication.jobs if not job.remove_job}
+def _ram_not_replicable(cluster: Cluster, guests: Iterable[Guest]) -> Mapping[int, str]:
+    storages = cluster.storages.value
+    replicated = {job.guest for job in cluster.replication.jobs if not job.remove_job}
     found = {}
     for guest in guests:
         if guest.vmid in replicated and guest.conf is not None and can_save_ram(guest):

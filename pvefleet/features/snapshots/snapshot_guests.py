@@ -30,9 +30,9 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 
 
-def selection_findings(facts: Cluster, chosen: SelectedGuests) -> Iterator[Finding]:
+def selection_findings(cluster: Cluster, chosen: SelectedGuests) -> Iterator[Finding]:
     """Yield the findings about the selected guests. A finding about one guest does not block the others."""
-    subject = facts.cluster or "cluster"
+    subject = cluster.name or "cluster"
     if chosen.templates:
         message = f"skipping {count(len(chosen.templates), 'template')}: {_ids(chosen.templates)}"
         yield TEMPLATES_SKIPPED.finding(subject, message, guests=selector_for(guest.vmid for guest in chosen.templates))
@@ -42,11 +42,13 @@ def selection_findings(facts: Cluster, chosen: SelectedGuests) -> Iterator[Findi
         )
     yield from outside_owner_findings(chosen.on_outside_nodes)
     yield from outside_guest_findings(chosen.outside)
-    unwritable = {node.name for node in facts.nodes if not cluster_health.is_pmxcfs_writable(facts, node=node.name).met}
+    unwritable = {
+        node.name for node in cluster.nodes if not cluster_health.is_pmxcfs_writable(cluster, node=node.name).met
+    }
     stuck = [guest for guest in chosen.guests if guest.node in unwritable]
     if stuck:
         nodes = sorted({guest.node for guest in stuck})
-        evidence = [cluster_health.is_pmxcfs_writable(facts, node=name).why for name in nodes]
+        evidence = [cluster_health.is_pmxcfs_writable(cluster, node=name).why for name in nodes]
         yield NODES_UNREAD_OR_READ_ONLY.finding(
             subject,
             f"/etc/pve is not known to be writable on {', '.join(nodes)}, so the snapshots of these guests "
@@ -59,7 +61,7 @@ def selection_findings(facts: Cluster, chosen: SelectedGuests) -> Iterator[Findi
     first = next((guest for guest in locked if guest.vmid in stale and guest.lock != HIBERNATED), None)
     fix: Fix = (pvefleet_step("Resume each hibernated VM", TaskCall("guest.resume {guests}")),)
     if first:
-        fix = unlock_advice(facts, first).fix("unlock each guest that is not hibernated (lock: suspended)")
+        fix = unlock_advice(cluster, first).fix("unlock each guest that is not hibernated (lock: suspended)")
     yield from finding_for_guests(
         GUESTS_HAVE_STALE_LOCK, subject, "these guests are locked, but no task is running for them:", stale, fix
     )
@@ -117,22 +119,22 @@ def incomplete_namesake_findings(chosen: Iterable[Guest], name: str) -> Iterator
         yield SNAPSHOT_INCOMPLETE.finding(f"{vmid}/{name}", message, guest=vmid, snapshot=name)
 
 
-def time_spread_note(facts: Cluster, vmids: Collection[int], *, name: str, with_ram: Collection[int] = ()) -> str:
+def time_spread_note(cluster: Cluster, vmids: Collection[int], *, name: str, with_ram: Collection[int] = ()) -> str:
     """Return a note that states how much time lay between the snapshots *name* of these guests.
 
     Args:
-        facts: must hold GUEST_CONFIGS, and also ZFS and REPLICATION_CONFIG if RAM was saved.
+        cluster: must hold GUEST_CONFIGS, and also ZFS and REPLICATION_CONFIG if RAM was saved.
         with_ram: the VMs whose RAM was saved. Their configuration records when saving began. The disks are captured
             after it has ended, and only ZFS records that time.
     """
     times: list[int] = []
-    for guest in facts.guests:
+    for guest in cluster.guests:
         snapshots = guest.conf.snapshots if guest.vmid in vmids and guest.conf else ()
         for snapshot in snapshots:
             if snapshot.name == name and guest.vmid not in with_ram:
                 times.append(snapshot.snaptime or 0)
             elif snapshot.name == name:
-                on_disks = _taken_on_disks(facts, guest, snapshot)
+                on_disks = _taken_on_disks(cluster, guest, snapshot)
                 if not on_disks:
                     return "The time between the snapshots is unknown: the disks were captured after RAM was saved."
                 times += on_disks
@@ -145,9 +147,9 @@ def time_spread_note(facts: Cluster, vmids: Collection[int], *, name: str, with_
     )
 
 
-def _taken_on_disks(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> list[int]:
+def _taken_on_disks(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -> list[int]:
     """Return when the snapshot was taken on each disk, or an empty list if the time is unknown for any disk."""
-    pool, storages = pools_by_node(facts).get(guest.node), facts.storages.or_none
+    pool, storages = pools_by_node(cluster).get(guest.node), cluster.storages.or_none
     if pool is None or storages is None:
         return []
     on_zfs = zfs_datasets(snapshot, storages)

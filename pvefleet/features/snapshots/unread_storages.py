@@ -25,55 +25,58 @@ from pvefleet.model.guests.guest import Guest
 
 
 def unread_storage_findings(
-    facts: Cluster, guests: Iterable[Guest], on: Sequence[str], *, everywhere: bool
+    cluster: Cluster, guests: Iterable[Guest], on: Sequence[str], *, everywhere: bool
 ) -> Iterator[Finding]:
     """Yield a finding for each unread storage on which *guests* have disks, or with *everywhere* for any storage.
 
     A node that was not read at all is reported elsewhere.
     """
-    nodes = {node.name for node in facts.responding_nodes}
+    nodes = {node.name for node in cluster.responding_nodes}
     expected: set[tuple[str, str, str]] = set()
     for guest in guests:
         if guest.conf is not None and guest.node in nodes:
             volumes = set(volumes_of(guest.conf)).union(*map(volumes_of, guest.conf.snapshots))
             expected |= {(guest.node, storage, volume) for storage, volume in volumes}
     for node in nodes.intersection(on or nodes) if everywhere else ():
-        storages = (*(listing.storage for listing in storage_listings(facts, node)), *unread_zfs_storages(facts, node))
+        storages = (
+            *(listing.storage for listing in storage_listings(cluster, node)),
+            *unread_zfs_storages(cluster, node),
+        )
         expected |= {(node, storage, "") for storage in storages}
-    return _findings(facts, expected)
+    return _findings(cluster, expected)
 
 
-def unread_volume_findings(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Finding]:
+def unread_volume_findings(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Finding]:
     """Yield a finding for each storage other than ZFS that should list a disk of *snapshot*, but does not."""
-    storages = facts.storages.value
+    storages = cluster.storages.value
     expected = (
         (guest.node, storage, volume)
         for storage, volume in volumes_of(snapshot)
         if storage not in storages or has_listed_snapshots(storages[storage])
     )
-    return _findings(facts, expected)
+    return _findings(cluster, expected)
 
 
-def unread_zfs_storages(facts: Cluster, name: str) -> tuple[str, ...]:
+def unread_zfs_storages(cluster: Cluster, name: str) -> tuple[str, ...]:
     """Return the ZFS storages that are enabled on a responding node but were not listed, if the node has ZFS."""
-    node = facts.node(name)
+    node = cluster.node(name)
     if node.lacks_zfs or not node.has(ZFS):
         return ()
     return tuple(
         storage.id
-        for storage in facts.storages.or_else({}).values()
+        for storage in cluster.storages.or_else({}).values()
         if is_local_zfs(storage)
         and not storage.disabled
         and (not storage.nodes or node.pve_name in storage.nodes)
-        and _why_unread(facts, name, storage.id, "")
+        and _why_unread(cluster, name, storage.id, "")
     )
 
 
-def _findings(facts: Cluster, expected: Iterable[tuple[str, str, str]]) -> Iterator[Finding]:
+def _findings(cluster: Cluster, expected: Iterable[tuple[str, str, str]]) -> Iterator[Finding]:
     """Yield one finding for each unread storage. *expected* holds a node, a storage, and a volume or ""."""
     reasons: dict[str, dict[str, str]] = {}
     for node, storage, volume in sorted(expected):
-        if reason := _why_unread(facts, node, storage, volume):
+        if reason := _why_unread(cluster, node, storage, volume):
             reasons.setdefault(storage, {}).setdefault(node, reason)
     for storage, by_node in reasons.items():
         message = f"the snapshots on storage {storage} could not be read on {', '.join(by_node)}"
@@ -81,22 +84,22 @@ def _findings(facts: Cluster, expected: Iterable[tuple[str, str, str]]) -> Itera
         yield STORAGE_SNAPSHOTS_UNREAD.finding(storage, message, evidence, node=next(iter(by_node)))
 
 
-def _why_unread(facts: Cluster, node: str, storage_id: str, volume: str) -> str:
-    storage = facts.storages.or_else({}).get(storage_id)
+def _why_unread(cluster: Cluster, node: str, storage_id: str, volume: str) -> str:
+    storage = cluster.storages.or_else({}).get(storage_id)
     if storage is not None and not may_have_snapshots(storage):
         return ""
     if storage is not None and is_local_zfs(storage):
-        pool, root = pools_by_node(facts).get(node), storage.get("pool")
+        pool, root = pools_by_node(cluster).get(node), storage.get("pool")
         if pool is None:
             # An offline copy has no ZFS facts. The report says that no disks were read, which is not a storage fault.
-            zfs = next(member.get(ZFS) for member in facts.responding_nodes if member.name == node)
+            zfs = next(member.get(ZFS) for member in cluster.responding_nodes if member.name == node)
             return (
                 ""
                 if zfs is None or zfs.datasets.kind is ProblemKind.NOT_READ
                 else "the ZFS datasets could not be listed"
             )
         return "" if root in pool.datasets else f"{root} is not listed; its pool may be suspended or not imported"
-    disks = _listed_disks(facts).get((node, storage_id))
+    disks = _listed_disks(cluster).get((node, storage_id))
     if disks is None:
         return "the volumes could not be listed"
     if volume and disk_name(volume) not in disks:
@@ -105,11 +108,11 @@ def _why_unread(facts: Cluster, node: str, storage_id: str, volume: str) -> str:
 
 
 @cached_per_facts
-def _listed_disks(facts: Cluster) -> Mapping[tuple[str, str], frozenset[str]]:
+def _listed_disks(cluster: Cluster) -> Mapping[tuple[str, str], frozenset[str]]:
     """Return the disks in each complete listing, by node and storage."""
     return {
         (node.name, listing.storage): frozenset(map(disk_name, listing.names))
-        for node in facts.responding_nodes
-        for listing in storage_listings(facts, node.name)
+        for node in cluster.responding_nodes
+        for listing in storage_listings(cluster, node.name)
         if listing.complete
     }

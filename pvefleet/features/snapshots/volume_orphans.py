@@ -44,28 +44,28 @@ class _Contents:
         return disk_name(volume) in self.disks and self.places.isdisjoint(snapshot_places(self.type, volume, snapshot))
 
 
-def guest_orphans(facts: Cluster, guests: Iterable[Guest]) -> Iterator[Candidate]:
+def guest_orphans(cluster: Cluster, guests: Iterable[Guest]) -> Iterator[Candidate]:
     """Yield the differences between the disks and the configuration of each guest, as its own node reports them."""
     for guest in guests:
         if guest.conf is None:
             continue
         known = expected_snapshots(guest)
-        for candidate in _unreferenced(facts).get(guest.node, {}).get(guest.vmid, ()):
+        for candidate in _unreferenced(cluster).get(guest.node, {}).get(guest.vmid, ()):
             # While a snapshot is being taken, its RAM volume exists before the configuration refers to it.
             if not (guest.has_running_task.is_yes if candidate.deletes_volume else candidate.orphan.snapshot in known):
                 yield candidate
         for snapshot in guest.conf.snapshots:
             inspection = f"{PROGRAMS[guest.type]} config {guest.vmid} --snapshot {snapshot.name}"
-            for disk in volumes_missing_snapshot(facts, guest, snapshot):
-                yield missing_on_disk(facts, guest, snapshot.name, disk, inspection)
+            for disk in volumes_missing_snapshot(cluster, guest, snapshot):
+                yield missing_on_disk(cluster, guest, snapshot.name, disk, inspection)
 
 
-def volumes_missing_snapshot(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
+def volumes_missing_snapshot(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
     """Return the guest's existing disks that lack *snapshot*, although it is in the configuration.
 
     If the VOLUMES section was not read, nothing is known to be missing and the result is empty.
     """
-    contents = _contents(facts).get(guest.node)
+    contents = _contents(cluster).get(guest.node)
     if not contents:
         return ()
     return tuple(
@@ -75,11 +75,11 @@ def volumes_missing_snapshot(facts: Cluster, guest: Guest, snapshot: GuestSnapsh
     )
 
 
-def missing_guest_orphans(facts: Cluster, on: Sequence[str]) -> Iterator[Candidate]:
-    """Yield the snapshots of guests that do not exist. *facts* need VOLUMES and REPLICATION."""
-    storages, reported_by = facts.storages.or_else({}), dict[str, str]()
-    for node, by_vmid in _unreferenced(facts).items():
-        missing = (vmid for vmid in by_vmid if vmid not in facts.guests_by_vmid and (not on or node in on))
+def missing_guest_orphans(cluster: Cluster, on: Sequence[str]) -> Iterator[Candidate]:
+    """Yield the snapshots of guests that do not exist. The facts need VOLUMES and REPLICATION."""
+    storages, reported_by = cluster.storages.or_else({}), dict[str, str]()
+    for node, by_vmid in _unreferenced(cluster).items():
+        missing = (vmid for vmid in by_vmid if vmid not in cluster.guests_by_vmid and (not on or node in on))
         for candidate in (candidate for vmid in missing for candidate in by_vmid[vmid]):
             found = replace(candidate, orphan=replace(candidate.orphan, kind=OrphanKind.NO_GUEST))
             (storage,) = candidate.storages
@@ -91,34 +91,34 @@ def missing_guest_orphans(facts: Cluster, on: Sequence[str]) -> Iterator[Candida
 
 
 @cached_per_facts
-def _contents(facts: Cluster) -> Mapping[str, Mapping[str, _Contents]]:
+def _contents(cluster: Cluster) -> Mapping[str, Mapping[str, _Contents]]:
     """Return the contents of each complete listing, by node and storage."""
     return {
         node.name: {
             listing.storage: _Contents(listing.type, frozenset(map(disk_name, listing.names)), listed_places(listing))
-            for listing in storage_listings(facts, node.name)
+            for listing in storage_listings(cluster, node.name)
             if listing.complete
         }
-        for node in facts.responding_nodes
+        for node in cluster.responding_nodes
     }
 
 
 @cached_per_facts
-def _unreferenced(facts: Cluster) -> Mapping[str, Mapping[int, Sequence[Candidate]]]:
+def _unreferenced(cluster: Cluster) -> Mapping[str, Mapping[int, Sequence[Candidate]]]:
     """Return the snapshots and RAM states that no configuration refers to on any storage, by node and VMID."""
-    listings = {node.name: _without_aliases(facts, node.name) for node in facts.responding_nodes}
-    in_use = _places_in_use(facts, {listing.type for on_node in listings.values() for listing in on_node})
+    listings = {node.name: _without_aliases(cluster, node.name) for node in cluster.responding_nodes}
+    in_use = _places_in_use(cluster, {listing.type for on_node in listings.values() for listing in on_node})
     found: dict[str, dict[int, list[Candidate]]] = {}
     for node, on_node in listings.items():
         by_vmid = found.setdefault(node, {})
         for listing in on_node:
             candidates = (
                 *(
-                    _snapshot_candidate(facts, node, listing, snapshot)
+                    _snapshot_candidate(cluster, node, listing, snapshot)
                     for snapshot in listed_snapshots(listing)
                     if snapshot.place not in in_use
                 ),
-                *(_ram_candidate(node, listing, ram) for ram in ram_states(listing) if not users_of(facts, ram.disk)),
+                *(_ram_candidate(node, listing, ram) for ram in ram_states(listing) if not users_of(cluster, ram.disk)),
             )
             for candidate in candidates:
                 doubt = candidate.doubt if listing.complete else f"storage {listing.storage} was not listed completely"
@@ -126,11 +126,11 @@ def _unreferenced(facts: Cluster) -> Mapping[str, Mapping[int, Sequence[Candidat
     return found
 
 
-def _places_in_use(facts: Cluster, storage_types: Iterable[str]) -> set[Place]:
+def _places_in_use(cluster: Cluster, storage_types: Iterable[str]) -> set[Place]:
     """Return where storages of these types would keep the snapshots that the guests' configurations need."""
     places: set[Place] = set()
     for storage_type in storage_types:
-        for guest in facts.guests:
+        for guest in cluster.guests:
             if guest.conf is None:
                 continue
             volumes = set(volumes_of(guest.conf)).union(*map(volumes_of, guest.conf.snapshots))
@@ -140,9 +140,9 @@ def _places_in_use(facts: Cluster, storage_types: Iterable[str]) -> set[Place]:
 
 
 @cached_per_facts
-def _configured_disks(facts: Cluster) -> frozenset[tuple[str, str]]:
+def _configured_disks(cluster: Cluster) -> frozenset[tuple[str, str]]:
     """Return the storage and name of each disk in any guest's configuration, including unused disks."""
-    configs = (guest.conf for guest in facts.guests if guest.conf)
+    configs = (guest.conf for guest in cluster.guests if guest.conf)
     options: set[tuple[str, str]] = set()
     for conf in configs:
         options.update(conf.options, *(snapshot.options for snapshot in conf.snapshots))
@@ -154,17 +154,17 @@ def _backend(listing: StorageVolumes) -> Backend:
     return type_named(listing.type).backend
 
 
-def _without_aliases(facts: Cluster, node: str) -> list[StorageVolumes]:
+def _without_aliases(cluster: Cluster, node: str) -> list[StorageVolumes]:
     """Return a node's listings, in which a volume that several storages have is left to only one of them.
 
     That is the storage on which a guest uses the volume. Older recordings also list thin volumes for a thick storage.
     """
-    listings = sorted(storage_listings(facts, node), key=lambda listing: _backend(listing) is not Backend.LVM_THIN)
-    identities = {listing.storage: _identities(facts, listing) for listing in listings}
+    listings = sorted(storage_listings(cluster, node), key=lambda listing: _backend(listing) is not Backend.LVM_THIN)
+    identities = {listing.storage: _identities(cluster, listing) for listing in listings}
     owners: dict[tuple[str, str], str] = {}
     for storage, by_name in identities.items():
         for name, identity in by_name.items():
-            if identity not in owners or (storage, name.partition("@")[0]) in _configured_disks(facts):
+            if identity not in owners or (storage, name.partition("@")[0]) in _configured_disks(cluster):
                 owners[identity] = storage
     result = []
     for listing in listings:
@@ -173,9 +173,9 @@ def _without_aliases(facts: Cluster, node: str) -> list[StorageVolumes]:
     return result
 
 
-def _identities(facts: Cluster, listing: StorageVolumes) -> dict[str, tuple[str, str]]:
+def _identities(cluster: Cluster, listing: StorageVolumes) -> dict[str, tuple[str, str]]:
     """Return a key for each listed name. Two storages have the same key only for the same volume or snapshot."""
-    storage, image_ids = facts.storages.or_else({}).get(listing.storage), dict(listing.image_ids)
+    storage, image_ids = cluster.storages.or_else({}).get(listing.storage), dict(listing.image_ids)
     group = storage.get("vgname") if storage else None
     container = f"group {group}" if group else f"storage {listing.storage}"
     return {name: (image_ids.get(name.partition("@")[0], container), name) for name in listing.names}
@@ -193,11 +193,11 @@ def _ram_candidate(node: str, listing: StorageVolumes, ram: DiskSnapshot) -> Can
     return Candidate(orphan, command, search_command(volume), (listing.storage,), deletes_volume=True, doubt=doubt)
 
 
-def _snapshot_candidate(facts: Cluster, node: str, listing: StorageVolumes, snapshot: DiskSnapshot) -> Candidate:
+def _snapshot_candidate(cluster: Cluster, node: str, listing: StorageVolumes, snapshot: DiskSnapshot) -> Candidate:
     orphan = Orphan(
         OrphanKind.NO_ENTRY, node, snapshot.vmid, f"{listing.storage}:{snapshot.disk}", snapshot.name, None, command=""
     )
-    storage = facts.storages.or_else({}).get(listing.storage)
+    storage = cluster.storages.or_else({}).get(listing.storage)
     argv = _removal_argv(storage, listing, snapshot) if storage else ()
     doubt = "" if argv else f"the command for storage {listing.storage} is unknown"
     inspection = search_command(snapshot.disk)
@@ -206,7 +206,7 @@ def _snapshot_candidate(facts: Cluster, node: str, listing: StorageVolumes, snap
     elif snapshot.path in listing.protected:
         doubt = "the snapshot is protected, and linked clones may depend on it"
         inspection = join(("rbd", *listing.options, "children", snapshot.path))
-    elif storage and is_shared(storage) and (storage.id, snapshot.disk) not in _configured_disks(facts):
+    elif storage and is_shared(storage) and (storage.id, snapshot.disk) not in _configured_disks(cluster):
         doubt = _FOREIGN_USER.format(storage.id)
     return Candidate(orphan, join(argv), inspection, (listing.storage,), doubt=doubt)
 

@@ -17,9 +17,9 @@ _DROPPED_SECONDS = 86400
 """How long dropped alerts are reported."""
 
 
-def alert_findings(facts: Cluster) -> Iterator[Finding]:
+def alert_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the findings about alert delivery: one for each channel and cause, not for each node."""
-    agents = {node.name: alerts for node in facts.responding_nodes if (alerts := node[ALERT_STATUS].or_none)}
+    agents = {node.name: alerts for node in cluster.responding_nodes if (alerts := node[ALERT_STATUS].or_none)}
     untested: dict[str, list[str]] = {}
     for channel in Channel:
         senders = {name: alerts for name, alerts in agents.items() if channel in alerts.statuses}
@@ -33,7 +33,7 @@ def alert_findings(facts: Cluster) -> Iterator[Finding]:
         evidence = [f"{channel}: {listed(names)}" for channel, names in untested.items()]
         message = f"alerts are configured but have never been delivered from {listed(names)}"
         yield ALERTS_UNTESTED.finding("alerts", message, evidence)
-    members = [node.name for node in facts.responding_nodes if node.name in agents and not in_no_cluster(node)]
+    members = [node.name for node in cluster.responding_nodes if node.name in agents and not in_no_cluster(node)]
     configured = [name for name in members if agents[name].statuses]
     if configured and (missing := [name for name in members if name not in configured]):
         message = f"alerts are configured on {listed(configured)}, but not on {listed(missing)}"

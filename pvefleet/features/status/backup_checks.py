@@ -69,24 +69,24 @@ class _Checks:
     objectives: GuestObjectives
     is_waived: IsWaived
 
-    def job_findings(self, facts: Cluster) -> Iterator[Finding]:
+    def job_findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the findings about guests without a job and about failed backups."""
-        guests, selector_findings = self._guests_to_back_up(facts)
+        guests, selector_findings = self._guests_to_back_up(cluster)
         yield from selector_findings
-        if facts.guest_inventory.pools is None:
-            for node in facts.responding_nodes:
+        if cluster.guest_inventory.pools is None:
+            for node in cluster.responding_nodes:
                 yield from unread_source_findings(node, (node[GUEST_CONFIGS].pools,))
         required = self.objectives.backup_rpo_seconds is not None
-        coverage, now = job_coverage(facts), _now(facts)
+        coverage, now = job_coverage(cluster), _now(cluster)
         uncovered = [
             Violation(guest, (*map(_why_inactive, coverage[guest.vmid].inactive), *coverage[guest.vmid].problems))
             for guest in guests
             if coverage[guest.vmid].is_uncovered and not guest.is_template
         ]
         kind = kinds.NO_REQUIRED_BACKUP_JOB if required else kinds.NO_BACKUP_JOB
-        yield from grouped_findings(facts, kind, "no backup job covers {guests}", uncovered, self.is_waived)
+        yield from grouped_findings(cluster, kind, "no backup job covers {guests}", uncovered, self.is_waived)
 
-        failures = failed_backups(facts, now)
+        failures = failed_backups(cluster, now)
         failed: dict[Kind, list[Violation]] = {kinds.REQUIRED_BACKUP_FAILED: [], kinds.BACKUP_FAILED: []}
         for guest in guests:
             if guest.vmid in failures:
@@ -96,25 +96,25 @@ class _Checks:
                 line = f"{what} on {node_name}{target}, {span(max(0, now - attempt.ended))} ago: {attempt.error}"
                 arguments = _vzdump(guest, attempt.storage)
                 if cause := next(
-                    backup_obstacles(with_advice_facts(facts), guest, attempt.storage, attempt.error), None
+                    backup_obstacles(with_advice_facts(cluster), guest, attempt.storage, attempt.error), None
                 ):
-                    yield _lasting_failure(facts, guest, cause, line, arguments)
+                    yield _lasting_failure(cluster, guest, cause, line, arguments)
                 else:
                     values = {"node": node_name, "upid": attempt.upid, "owner": guest.node}
                     is_expected = required or coverage[guest.vmid].active
                     kind = kinds.REQUIRED_BACKUP_FAILED if is_expected else kinds.BACKUP_FAILED
                     failed[kind].append(Violation(guest, (line,), {**values, "arguments": arguments}))
         for kind, violations in failed.items():
-            yield from grouped_findings(facts, kind, "the last backup of {guests} failed", violations, self.is_waived)
+            yield from grouped_findings(cluster, kind, "the last backup of {guests} failed", violations, self.is_waived)
 
-    def age_findings(self, facts: Cluster) -> Iterator[Finding]:
+    def age_findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the findings about backups that are old or missing, or whose age is unknown."""
         rpo = self.objectives.backup_rpo_seconds
-        limit, now = rpo or _OLD_SECONDS, _now(facts)
-        due = (oldest_listing_time(facts) or now) - limit
-        coverage, times = job_coverage(facts), backup_times(facts)
+        limit, now = rpo or _OLD_SECONDS, _now(cluster)
+        due = (oldest_listing_time(cluster) or now) - limit
+        coverage, times = job_coverage(cluster), backup_times(cluster)
         old, unknown = [], []
-        for guest in self._guests_to_back_up(facts)[0]:
+        for guest in self._guests_to_back_up(cluster)[0]:
             time, jobs = times[guest.vmid], coverage[guest.vmid].active
             # A guest without a job has its own finding. If a script backs it up instead, the objective still applies.
             expected = bool(jobs) or (rpo is not None and time.taken is not None and not guest.is_template)
@@ -129,17 +129,17 @@ class _Checks:
                 old.append(Violation(guest, (f"{guest_label(guest)}: {age}",), {"arguments": arguments}))
         kind = kinds.BACKUP_OLDER_THAN_RPO if rpo else kinds.BACKUP_OLD
         message = f"no backup of {{guests}} in the last {span(limit)}{' (backup_rpo_seconds)' if rpo else ''}"
-        yield from grouped_findings(facts, kind, message, old, self.is_waived)
+        yield from grouped_findings(cluster, kind, message, old, self.is_waived)
         kind = kinds.BACKUP_RPO_UNKNOWN if rpo else kinds.BACKUP_AGE_UNKNOWN
-        yield from grouped_findings(facts, kind, "the backup age of {guests} is unknown", unknown, self.is_waived)
+        yield from grouped_findings(cluster, kind, "the backup age of {guests} is unknown", unknown, self.is_waived)
 
-    def disk_findings(self, facts: Cluster) -> Iterator[Finding]:
+    def disk_findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the disks of backed-up guests that neither a backup nor a replica holds."""
-        view, coverage, partly_saved = facts.replication, job_coverage(facts), []
+        view, coverage, partly_saved = cluster.replication, job_coverage(cluster), []
         if view.file is None or not view.storages.is_read:
             return
         replicated = {job.guest for job in view.jobs if not job.remove_job}
-        for guest in self._guests_to_back_up(facts)[0]:
+        for guest in self._guests_to_back_up(cluster)[0]:
             if guest.conf and coverage[guest.vmid].active and (disks := disks_outside_backup(guest)):
                 volumes = (
                     replicated_volumes(guest.vmid, guest.conf, view.storages.value) if guest.vmid in replicated else ()
@@ -152,12 +152,12 @@ class _Checks:
                 ]
                 partly_saved += [Violation(guest, tuple(lines), {"program": PROGRAMS[guest.type]})] if lines else []
         message = "some disks of {guests} are neither backed up nor replicated"
-        yield from grouped_findings(facts, kinds.DISKS_WITHOUT_COPY, message, partly_saved, self.is_waived)
+        yield from grouped_findings(cluster, kinds.DISKS_WITHOUT_COPY, message, partly_saved, self.is_waived)
 
-    def snapshot_findings(self, facts: Cluster) -> Iterator[Finding]:
+    def snapshot_findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the findings about guests with many snapshots."""
         limit, exempt = self.objectives.max_snapshots, self.objectives.max_snapshots_exempt
-        guests, selector_findings = checked_guests(facts, exempt, "max_snapshots_exempt", SNAPSHOT_EXEMPTION_IGNORED)
+        guests, selector_findings = checked_guests(cluster, exempt, "max_snapshots_exempt", SNAPSHOT_EXEMPTION_IGNORED)
         yield from selector_findings
         piled = []
         for guest in guests:
@@ -171,14 +171,14 @@ class _Checks:
             kind, message = TOO_MANY_SNAPSHOTS, f"more than {count(limit, 'snapshot')} (max_snapshots) on {{guests}}"
         else:
             kind, message = SNAPSHOTS_PILED_UP, "snapshots have piled up on {guests}"
-        yield from grouped_findings(facts, kind, message, piled, self.is_waived)
+        yield from grouped_findings(cluster, kind, message, piled, self.is_waived)
 
-    def _guests_to_back_up(self, facts: Cluster) -> tuple[list[Guest], list[Finding]]:
-        return checked_guests(facts, self.objectives.backup_exempt, "backup_exempt", kinds.BACKUP_EXEMPTION_IGNORED)
+    def _guests_to_back_up(self, cluster: Cluster) -> tuple[list[Guest], list[Finding]]:
+        return checked_guests(cluster, self.objectives.backup_exempt, "backup_exempt", kinds.BACKUP_EXEMPTION_IGNORED)
 
 
-def _now(facts: Cluster) -> float:
-    return datetime.fromisoformat(facts.taken_at).timestamp()
+def _now(cluster: Cluster) -> float:
+    return datetime.fromisoformat(cluster.taken_at).timestamp()
 
 
 def _created(guest: Guest) -> int:
@@ -190,10 +190,10 @@ def _why_inactive(job: BackupJob) -> str:
     return f"job {job.id} runs only on {job.node}" if job.enabled else f"job {job.id} is disabled"
 
 
-def _lasting_failure(facts: Cluster, guest: Guest, cause: Obstacle, error: str, arguments: Sequence[str]) -> Finding:
+def _lasting_failure(cluster: Cluster, guest: Guest, cause: Obstacle, error: str, arguments: Sequence[str]) -> Finding:
     repeat = native_step("Then repeat the backup on {node}", "vzdump {arguments}", node="{node}")
     return kinds.REQUIRED_BACKUP_FAILED.finding(
-        cluster_name(facts) or "cluster",
+        cluster_name(cluster) or "cluster",
         f"the last backup of {guest_label(guest)} failed, and the next would fail too: {cause.why}",
         (error,),
         fix=(*cause.fix, repeat),
@@ -208,12 +208,12 @@ def _vzdump(guest: Guest, storage: str) -> tuple[str, ...]:
     return (str(guest.vmid), *(("--storage", storage) if storage else ()), "--remove", "0")
 
 
-def unexported_key_findings(facts: Cluster) -> Iterator[Finding]:
+def unexported_key_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each storage whose current key no node has recorded as downloaded."""
-    readings = {node.name: keys for node in facts.responding_nodes if (keys := node[BACKUP_KEYS].or_none) is not None}
+    readings = {node.name: keys for node in cluster.responding_nodes if (keys := node[BACKUP_KEYS].or_none) is not None}
     exported = {digest: storage for keys in readings.values() for digest, storage in keys.exported.items()}
     current = {pair for keys in readings.values() for pair in keys.current.items()}
-    unread = [node.name for node in facts.nodes if node.name not in readings]
+    unread = [node.name for node in cluster.nodes if node.name not in readings]
     for storage in sorted({storage for storage, digest in current if digest not in exported}):
         if storage in exported.values():
             problem = "has changed since it was last exported"

@@ -17,14 +17,14 @@ def cluster_changes(fleet: Fleet, *, since: str = "") -> ChangesReport:
     """Return the report of ``cluster.changes``. In a replay, an age counts from the time of the recording."""
     if since:
         _parse_since(since, fleet.environment.clock())  # Reject a mistake before the nodes are read.
-    facts = fleet.facts(*STATUS_SECTIONS, *SECTIONS)
+    cluster = fleet.facts(*STATUS_SECTIONS, *SECTIONS)
     start = None
     if since:
-        start, reading = _parse_since(since, datetime.fromisoformat(facts.taken_at).timestamp())
+        start, reading = _parse_since(since, datetime.fromisoformat(cluster.taken_at).timestamp())
         if reading:
             present_note(reading)
-    problems = status_problems(facts, rpo_seconds=fleet.policy.rpo_seconds)
-    return changes_report(facts, [target.name for target in fleet.targets], since=start, problems=problems)
+    problems = status_problems(cluster, rpo_seconds=fleet.policy.rpo_seconds)
+    return changes_report(cluster, [target.name for target in fleet.targets], since=start, problems=problems)
 
 
 def _parse_since(text: str, now: float) -> tuple[float, str]:

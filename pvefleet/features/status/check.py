@@ -75,12 +75,12 @@ def all_checks(
     guests = (GUESTS, GUEST_CONFIGS, HA, REPLICATION)
     return (
         HealthCheck(
-            lambda facts: status_findings(facts, facts.membership, rpo_seconds=rpo_seconds),
+            lambda cluster: status_findings(cluster, cluster.membership, rpo_seconds=rpo_seconds),
             optional=(*STATUS_SECTIONS, GUEST_CONFIGS),
         ),
         HealthCheck(release_findings),
         HealthCheck(_guest_findings, optional=guests),
-        HealthCheck(lambda facts: best_practice_findings(facts, facts.membership), optional=(*guests, ROOM)),
+        HealthCheck(lambda cluster: best_practice_findings(cluster, cluster.membership), optional=(*guests, ROOM)),
         HealthCheck(ceph_health.noout_findings, optional=(CEPH,)),
         HealthCheck(ceph_faults.fault_findings, optional=(CEPH,)),
         *host_health_checks.NETWORK_CHECKS,
@@ -97,7 +97,7 @@ def all_checks(
             optional=(GUESTS, HELD_GUESTS, REBUILD, BACKUP_LIST),
             area="DAT",
         ),
-        HealthCheck(lambda facts: other_site_findings(facts) if facts.standbys else ()),
+        HealthCheck(lambda cluster: other_site_findings(cluster) if cluster.standbys else ()),
         HealthCheck(_topology_findings, optional=(PREFLIGHT, GUEST_CONFIGS)),
         HealthCheck(_host_findings, optional=(HEALTH, HA)),
         HealthCheck(certificate_findings, optional=(CERTIFICATES,)),
@@ -110,7 +110,7 @@ def checked_sections() -> frozenset[Section]:
 
 
 def check_report(
-    facts: Cluster,
+    cluster: Cluster,
     *,
     only: Sequence[str] = (),
     waivers: Sequence[Waiver] = (),
@@ -130,26 +130,26 @@ def check_report(
         if not wanted or not any(entry.code.startswith(wanted) for entry in CATALOGUE):
             hint = pvefleet_step("list the codes of an area, for example", TaskCall("explain QUO"))
             raise UsageError(f"--only {wanted!r} does not match any finding code", hint=hint)
-    today = facts.taken_at[:10]
+    today = cluster.taken_at[:10]
     expired = tuple(waiver for waiver in waivers if waiver.expires < today)
     valid: dict[tuple[str, str], tuple[int, Waiver]] = {}
     for position, waiver in enumerate(waivers):
         if waiver.expires >= today:
             valid.setdefault((waiver.code, normalize_subject(waiver.subject)), (position, waiver))
     checks = all_checks(rpo_seconds, objectives, lambda code, vmid: (code, str(vmid)) in valid)
-    declared = facts.declaring((*checked_sections(), *_READ_ON_DEMAND))
+    declared = cluster.declaring((*checked_sections(), *_READ_ON_DEMAND))
     found = [finding for check in checks for finding in check.run(declared)]
     # Several checks read the same source, and each reports its failure.
-    found += source_findings(facts)
-    found = list(dict.fromkeys(adjust_for_overload(facts, [*found, *source_timeout_findings(facts, found)])))
-    explained = ceph_faults.explained_timeouts(facts)
+    found += source_findings(cluster)
+    found = list(dict.fromkeys(adjust_for_overload(cluster, [*found, *source_timeout_findings(cluster, found)])))
+    explained = ceph_faults.explained_timeouts(cluster)
     found = [finding for finding in found if finding not in explained]
     # Of all notes, a guest without a backup job has the worst consequences.
     found.sort(key=lambda finding: finding.code != NO_BACKUP_JOB.code)
-    asked_for = sort_by_severity(_without_duplicates(select_findings(facts, checks, found, only) if only else found))
-    if facts.is_config_only:
+    asked_for = sort_by_severity(_without_duplicates(select_findings(cluster, checks, found, only) if only else found))
+    if cluster.is_config_only:
         # Every area depends on live state, so a report with --only must also say that this state is unknown.
-        asked_for += (live_state_finding(facts),)
+        asked_for += (live_state_finding(cluster),)
     covers = [(finding, _covering_waivers(finding, valid)) for finding in asked_for]
     open_ = [finding for finding, covering in covers if not covering]
     waived = tuple(
@@ -157,7 +157,7 @@ def check_report(
     )
     used = {id(waiver) for _, covering in covers for waiver in covering}
     return CheckReport(
-        **common_fields(facts, open_, timeouts_reported=True),
+        **common_fields(cluster, open_, timeouts_reported=True),
         only=tuple(only),
         waived=waived,
         idle_waivers=tuple(waiver for waiver in waivers if id(waiver) not in used) if not only else (),
@@ -165,29 +165,29 @@ def check_report(
     )
 
 
-def _transfer_network_findings(facts: Cluster) -> Iterator[Finding]:
-    for node in facts.responding_nodes:
-        if node.name not in facts.outside_hosts:
-            yield from transfer_network_findings(facts, node.name, node.name)
+def _transfer_network_findings(cluster: Cluster) -> Iterator[Finding]:
+    for node in cluster.responding_nodes:
+        if node.name not in cluster.outside_hosts:
+            yield from transfer_network_findings(cluster, node.name, node.name)
 
 
-def _topology_findings(facts: Cluster) -> Iterator[Finding]:
-    members = facts.membership
-    yield from with_link_interfaces(facts, members, tuple(architecture_findings(facts, members)))
-    yield from shared_bridge_findings(facts, members)
+def _topology_findings(cluster: Cluster) -> Iterator[Finding]:
+    members = cluster.membership
+    yield from with_link_interfaces(cluster, members, tuple(architecture_findings(cluster, members)))
+    yield from shared_bridge_findings(cluster, members)
 
 
-def _host_findings(facts: Cluster) -> Iterator[Finding]:
-    yield from health_findings(facts, facts.membership)
-    for node in facts.responding_nodes:
+def _host_findings(cluster: Cluster) -> Iterator[Finding]:
+    yield from health_findings(cluster, cluster.membership)
+    for node in cluster.responding_nodes:
         yield from unread_health_findings(node)
 
 
-def _guest_findings(facts: Cluster) -> Iterator[Finding]:
-    if facts.has(GUEST_CONFIGS):
-        inventory = facts.guest_inventory
-        in_status = {(finding.code, finding.subject) for finding in stale_lock_findings(facts)}
-        found = guest_findings(facts, facts.membership, inventory, inventory.guests)
+def _guest_findings(cluster: Cluster) -> Iterator[Finding]:
+    if cluster.has(GUEST_CONFIGS):
+        inventory = cluster.guest_inventory
+        in_status = {(finding.code, finding.subject) for finding in stale_lock_findings(cluster)}
+        found = guest_findings(cluster, cluster.membership, inventory, inventory.guests)
         yield from (finding for finding in found if (finding.code, finding.subject) not in in_status)
 
 

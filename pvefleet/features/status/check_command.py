@@ -48,13 +48,13 @@ def check(
             return nagios_report(run_checks(fleet, only=only, waivers=waivers)[1])
         except PvefleetError as error:
             return nagios_unknown(error)
-    facts, report = run_checks(fleet, only=only, waivers=waivers)
+    cluster, report = run_checks(fleet, only=only, waivers=waivers)
     if prometheus == _STDOUT:
-        return TextReport(tuple(metrics_text(facts, report).splitlines()), report.exit_code)
+        return TextReport(tuple(metrics_text(cluster, report).splitlines()), report.exit_code)
     if prometheus:
-        write_metrics(expand_path(prometheus), facts, report)
+        write_metrics(expand_path(prometheus), cluster, report)
     is_printed = report.exit_code is not ExitCode.OK if quiet else not prometheus
-    return with_suspects(fleet, facts, report) if is_printed else TextReport((), report.exit_code)
+    return with_suspects(fleet, cluster, report) if is_printed else TextReport((), report.exit_code)
 
 
 def _validate_output_options(*, nagios: bool, prometheus: str | None, quiet: bool, as_json: bool) -> None:
@@ -83,9 +83,13 @@ def run_checks(
     known = load_waivers(path, required=bool(waivers))
     codes = [code.strip() for code in only.split(",")] if only else []
     for_standbys = other_clusters.SECTIONS if fleet.standby_names else ()
-    facts = other_clusters.with_standbys(fleet, fleet.facts(*checked_sections(), *for_standbys, *extra_sections))
-    return facts, check_report(
-        facts, only=codes, waivers=known, rpo_seconds=fleet.policy.rpo_seconds, objectives=fleet.policy.guest_objectives
+    cluster = other_clusters.with_standbys(fleet, fleet.facts(*checked_sections(), *for_standbys, *extra_sections))
+    return cluster, check_report(
+        cluster,
+        only=codes,
+        waivers=known,
+        rpo_seconds=fleet.policy.rpo_seconds,
+        objectives=fleet.policy.guest_objectives,
     )
 
 

@@ -56,9 +56,9 @@ A check that sets :attr:`HealthCheck.area` needs no entry here.
 """
 
 
-def source_findings(facts: Cluster) -> Iterator[Finding]:
+def source_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the failures of the sources that no other check reports."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         yield from unread_source_findings(
             node, observations_at(node, ("room.storages", "preflight.free", "preflight.interfaces"))
         )
@@ -66,27 +66,27 @@ def source_findings(facts: Cluster) -> Iterator[Finding]:
         signed = observations_at(node, ("certificates.signed",))
         yield from unread_source_findings(node, (seen for seen in signed if seen.kind is ProblemKind.TIMED_OUT))
         yield from unread_source_findings(node, observations_at(node, ("ceph.daemons",)))
-    yield from ceph_faults.unread_findings(facts)
+    yield from ceph_faults.unread_findings(cluster)
 
 
 def select_findings(
-    facts: Cluster, checks: Sequence[HealthCheck], findings: Sequence[Finding], only: Sequence[str]
+    cluster: Cluster, checks: Sequence[HealthCheck], findings: Sequence[Finding], only: Sequence[str]
 ) -> list[Finding]:
     """Return the *findings* whose codes begin with one of *only*, and those that explain their unread sources."""
     paths = [path for area, read in AREAS.items() if any(area.startswith(code[:3]) for code in only) for path in read]
     areas = tuple(code[:3] for code in only)
     sections = [section for check in checks if check.area.startswith(areas) for section in check.reads]
-    unread = (*unreachable_node_findings(facts, facts.membership), *isolation_findings(facts))
+    unread = (*unreachable_node_findings(cluster, cluster.membership), *isolation_findings(cluster))
     causes = {(finding.code, finding.subject) for finding in unread if paths or sections}
     failures: set[Finding] = set()
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         declared = (seen for section in sections for seen in observations_in(node.get(section)))
         failed = [seen for seen in (*observations_at(node, paths), *declared) if seen.problem]
         if any(seen.kind is ProblemKind.SKIPPED or seen is node.pmxcfs for seen in failed):
             causes |= {(PMXCFS_HANGS, node.name), (PMXCFS_NOT_RUNNING, node.name)}
             failed.append(node.pmxcfs)
         if not in_no_cluster(node) and any(seen in failed for seen in observations_at(node, FROM_COROSYNC)):
-            causes |= {(cause.code, node.name) for cause in corosync_findings(facts) if cause.subject == node.name}
+            causes |= {(cause.code, node.name) for cause in corosync_findings(cluster) if cause.subject == node.name}
         failures.update(unread_source_findings(node, failed))
     return [
         finding

@@ -22,12 +22,12 @@ _RECOVERY_LIMIT_MS = 30_000
 """The limit for token plus consensus. An armed node resets 60 s after losing quorum, and HA needs time as well."""
 
 
-def architecture_findings(facts: Cluster, membership: Membership) -> Iterator[Finding]:
+def architecture_findings(cluster: Cluster, membership: Membership) -> Iterator[Finding]:
     """Yield the weaknesses in the cluster's design that leave too little margin for the next fault."""
-    record = facts.corosync_conf
+    record = cluster.corosync_conf
     if record is None or not membership.peers:
         return
-    subject = facts.cluster or record.conf.cluster_name or "cluster"
+    subject = cluster.name or record.conf.cluster_name or "cluster"
     nodes = len(membership.peers)
     qdevice = record.conf.qdevice
     votes = sum(peer.votes for peer in membership.peers)
@@ -48,7 +48,7 @@ def architecture_findings(facts: Cluster, membership: Membership) -> Iterator[Fi
     yield from single_link_findings(subject, {peer.name: len(peer.addresses) for peer in membership.peers}, free=free)
     if nodes > _MANY_NODES:
         yield UNUSUALLY_MANY_NODES.finding(subject, f"the cluster has {nodes} nodes, which is unusually many")
-    yield from _timers(facts, subject)
+    yield from _timers(cluster, subject)
 
 
 def single_link_findings(subject: str, addresses: Mapping[str, int], *, free: int = 1) -> Iterator[Finding]:
@@ -62,8 +62,8 @@ def single_link_findings(subject: str, addresses: Mapping[str, int], *, free: in
         yield SINGLE_LINK.finding(subject, "corosync has only one link", evidence, link=free)
 
 
-def _timers(facts: Cluster, subject: str) -> Iterator[Finding]:
-    for node in facts.responding_nodes:
+def _timers(cluster: Cluster, subject: str) -> Iterator[Finding]:
+    for node in cluster.responding_nodes:
         if not node.cmap.is_read:
             continue
         token = node.cmap.value.int("runtime.config.totem.token")

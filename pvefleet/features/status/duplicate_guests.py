@@ -17,25 +17,25 @@ Duplicate = tuple[int, tuple[str, ...]]
 """A VMID, and the nodes on which that guest runs."""
 
 
-def suspected_duplicates(facts: Cluster) -> frozenset[Duplicate]:
+def suspected_duplicates(cluster: Cluster) -> frozenset[Duplicate]:
     """Return the guests that run on several nodes of the cluster, although none of those nodes has a task for them."""
     running = defaultdict(list)
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         if processes := node.guest_processes.or_none:
             for vmid in processes.with_process:
                 running[vmid].append(node.name)
     several = {vmid: names for vmid, names in running.items() if len(names) > 1}
-    if not several or not facts.membership.peers:
+    if not several or not cluster.membership.peers:
         return frozenset()
-    tasks = RunningTasks({node.name: running_tasks(node) for node in facts.responding_nodes})
-    members = tasks.read_nodes.difference(facts.outside_hosts)
+    tasks = RunningTasks({node.name: running_tasks(node) for node in cluster.responding_nodes})
+    members = tasks.read_nodes.difference(cluster.outside_hosts)
     instances = ((vmid, tuple(name for name in names if name in members)) for vmid, names in several.items())
     return frozenset((vmid, names) for vmid, names in instances if len(names) > 1 and vmid not in tasks.vmids)
 
 
-def duplicate_findings(facts: Cluster, duplicates: Iterable[Duplicate]) -> Iterator[Finding]:
+def duplicate_findings(cluster: Cluster, duplicates: Iterable[Duplicate]) -> Iterator[Finding]:
     """Yield a finding for each of the *duplicates*. The main partition's guest list names the owner."""
     from pvefleet.features.guests.findings import running_twice_finding
 
     for vmid, nodes in sorted(duplicates):
-        yield running_twice_finding(facts, vmid, nodes, facts.reported_owner(vmid))
+        yield running_twice_finding(cluster, vmid, nodes, cluster.reported_owner(vmid))

@@ -28,46 +28,46 @@ from pvefleet.model.advice.advice_facts import only_for_advice
 from pvefleet.model.cluster import Cluster
 
 
-def complete_status(fleet: Fleet, facts: Cluster, standbys: tuple[Cluster, ...] = ()) -> StatusReport:
-    """Return the report for the *facts* of the first poll. Poll again if a suspected fault must be confirmed."""
-    for_storage = _storage_sections(facts)
+def complete_status(fleet: Fleet, cluster: Cluster, standbys: tuple[Cluster, ...] = ()) -> StatusReport:
+    """Return the report for the first poll. Poll again if a suspected fault must be confirmed."""
+    for_storage = _storage_sections(cluster)
     # There may be thousands of configurations, so they are read only if a finding depends on them.
-    configs = [GUEST_CONFIGS] if for_storage or may_have_lost_disks(facts.replication) else []
+    configs = [GUEST_CONFIGS] if for_storage or may_have_lost_disks(cluster.replication) else []
     # A poll is not atomic: it can see a migration's last import together with the guest's arrival.
-    confirm_import = any(finding.code == IMPORT_PENDING for finding in endangered_guest_findings(facts))
-    locks, duplicates = suspected_locks(facts), suspected_duplicates(facts)
+    confirm_import = any(finding.code == IMPORT_PENDING for finding in endangered_guest_findings(cluster))
+    locks, duplicates = suspected_locks(cluster), suspected_duplicates(cluster)
     # A recording holds a single poll, so it is made once the sections are known.
     if configs or confirm_import or locks or duplicates or fleet.record:
-        facts = fleet.facts(*STATUS_SECTIONS, *configs, *for_storage)
+        cluster = fleet.facts(*STATUS_SECTIONS, *configs, *for_storage)
         # A source that timed out in the first poll may suggest a storage fault only now.
-        if STORAGE_STATES not in for_storage and STORAGE_STATES in (needed := _storage_sections(facts)):
+        if STORAGE_STATES not in for_storage and STORAGE_STATES in (needed := _storage_sections(cluster)):
             for_storage = needed
-            facts = replace(fleet, record=None).facts(*STATUS_SECTIONS, *for_storage)
-    facts = without_new_locks(facts, locks)
-    confirmed = list(duplicate_findings(facts, duplicates & suspected_duplicates(facts))) if duplicates else []
-    confirmed += _other_site_findings(fleet, facts, standbys)
+            cluster = replace(fleet, record=None).facts(*STATUS_SECTIONS, *for_storage)
+    cluster = without_new_locks(cluster, locks)
+    confirmed = list(duplicate_findings(cluster, duplicates & suspected_duplicates(cluster))) if duplicates else []
+    confirmed += _other_site_findings(fleet, cluster, standbys)
     if not for_storage:
-        report = status_report(facts, rpo_seconds=fleet.policy.rpo_seconds, confirmed=confirmed)
-        return with_suspects(fleet, facts, report)
+        report = status_report(cluster, rpo_seconds=fleet.policy.rpo_seconds, confirmed=confirmed)
+        return with_suspects(fleet, cluster, report)
     # The configurations only name the guests at risk. Advice about replication would distract from the fault.
-    usual = only_for_advice(facts, *for_storage)
+    usual = only_for_advice(cluster, *for_storage)
     if may_have_lost_disks(usual.replication):
-        usual = only_for_advice(facts, STORAGE_STATES, SILENT_TASKS)
-    report = status_report(usual, rpo_seconds=fleet.policy.rpo_seconds, storage_facts=facts, confirmed=confirmed)
-    return with_suspects(fleet, facts, report)
+        usual = only_for_advice(cluster, STORAGE_STATES, SILENT_TASKS)
+    report = status_report(usual, rpo_seconds=fleet.policy.rpo_seconds, storage_facts=cluster, confirmed=confirmed)
+    return with_suspects(fleet, cluster, report)
 
 
-def _other_site_findings(fleet: Fleet, facts: Cluster, standbys: tuple[Cluster, ...]) -> Iterator[Finding]:
+def _other_site_findings(fleet: Fleet, cluster: Cluster, standbys: tuple[Cluster, ...]) -> Iterator[Finding]:
     """Yield the findings about other sites. The configurations are read only if a guest may exist at two sites."""
-    yield from standby_findings(facts, fleet.standby_names, standbys)
-    sites = linked_sites(facts)
-    if not (fleet.nodes and facts.responding_nodes and (sites or fleet.standby_names)):
+    yield from standby_findings(cluster, fleet.standby_names, standbys)
+    sites = linked_sites(cluster)
+    if not (fleet.nodes and cluster.responding_nodes and (sites or fleet.standby_names)):
         return
     from pvefleet.cli import other_clusters
 
-    facts = other_clusters.with_standbys(fleet, facts, standbys)
-    if not (sites or standby.standby_pairs(facts)):
-        yield from standby.unread_findings(facts, as_note=True)
+    cluster = other_clusters.with_standbys(fleet, cluster, standbys)
+    if not (sites or standby.standby_pairs(cluster)):
+        yield from standby.unread_findings(cluster, as_note=True)
         return
     own = replace(fleet, record=None).facts(*other_clusters.SECTIONS)
     unread = set(sites).difference(other.cluster for other in standbys)
@@ -75,13 +75,13 @@ def _other_site_findings(fleet: Fleet, facts: Cluster, standbys: tuple[Cluster, 
     yield from other_site_findings(other_clusters.with_standbys(fleet, own, standbys))
 
 
-def _storage_sections(facts: Cluster) -> list[Section]:
+def _storage_sections(cluster: Cluster) -> list[Section]:
     """Return the sections that confirm a storage fault or show its effects; none for a healthy cluster."""
-    nodes = facts.responding_nodes
-    is_suspected = any(is_status_daemon_running(node) and needs_storage_query(facts, node) for node in nodes)
+    nodes = cluster.responding_nodes
+    is_suspected = any(is_status_daemon_running(node) and needs_storage_query(cluster, node) for node in nodes)
     # pvesm status can take 25 s, which must not delay the report of an emergency.
-    if is_suspected and not any(finding.severity is Severity.CRITICAL for finding in status_report(facts).findings):
+    if is_suspected and not any(finding.severity is Severity.CRITICAL for finding in status_report(cluster).findings):
         return [GUEST_CONFIGS, STORAGE_STATES, SILENT_TASKS]
     if any(map(has_blocked_storage, nodes)):
         return [GUEST_CONFIGS, SILENT_TASKS]
-    return [GUEST_CONFIGS] if urgent_storage_findings(facts) else []
+    return [GUEST_CONFIGS] if urgent_storage_findings(cluster) else []

@@ -30,7 +30,7 @@ class Violation:
     fix: dict[str, PlaceholderValue] = field(default_factory=dict)
 
 
-def checked_guests(facts: Cluster, exempt: str, key: str, invalid: Kind) -> tuple[list[Guest], list[Finding]]:
+def checked_guests(cluster: Cluster, exempt: str, key: str, invalid: Kind) -> tuple[list[Guest], list[Finding]]:
     """Return the guests that the selector *exempt* certainly does not match, and the findings about that selector.
 
     Unlike on the command line, a bad selector is not an error: deleting an exempt guest must not stop all checks.
@@ -39,7 +39,7 @@ def checked_guests(facts: Cluster, exempt: str, key: str, invalid: Kind) -> tupl
         key: the name of the selector in hosts.toml.
         invalid: the kind of finding for a bad selector.
     """
-    inventory = facts.guest_inventory
+    inventory = cluster.guest_inventory
     # Without its configuration, a guest may be a template or have an exempting tag.
     guests = [guest for guest in inventory.guests if (guest.conf or guest.problem) and not is_test_guest(guest)]
     if not exempt.strip() or not guests:
@@ -55,7 +55,7 @@ def checked_guests(facts: Cluster, exempt: str, key: str, invalid: Kind) -> tupl
         return guests, [ignored(error, "no guest is exempt")]
     if inventory.pools is None and selector.has_term(TermKind.POOL):
         return [], []
-    lookup = Lookup(selector_scope(facts, inventory))
+    lookup = Lookup(selector_scope(cluster, inventory))
     included: set[int] = set()
     excluded: set[int] = set()
     findings = []
@@ -75,7 +75,7 @@ def checked_guests(facts: Cluster, exempt: str, key: str, invalid: Kind) -> tupl
 
 
 def grouped_findings(
-    facts: Cluster, kind: Kind, message: str, violations: Sequence[Violation], is_waived: IsWaived
+    cluster: Cluster, kind: Kind, message: str, violations: Sequence[Violation], is_waived: IsWaived
 ) -> Iterator[Finding]:
     """Yield one finding for the guests without a waiver and one for the others. *message* contains ``{guests}``."""
     for waived in (False, True):
@@ -89,7 +89,7 @@ def grouped_findings(
         vmids = [violation.guest.vmid for violation in group]
         guests = guest_label(first) if len(group) == 1 else f"{count(len(group), 'guest')} ({listed(vmids)})"
         values = {"vmid": first.vmid, "node": first.node, **group[0].fix}
-        subject = cluster_name(facts) or "cluster"
+        subject = cluster_name(cluster) or "cluster"
         yield kind.finding(subject, message.format(guests=guests), evidence, fix=(), affected=vmids, **values)
 
 

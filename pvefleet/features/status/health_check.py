@@ -30,8 +30,8 @@ class HealthCheck:
     optional: tuple[Section, ...] = ()
     area: str = ""
 
-    def run(self, facts: Cluster) -> Iterable[Finding]:
-        """Return the findings; none if the caller chose to collect *facts* without a section in *reads*."""
-        if not all(node.sections.issuperset(self.reads) for node in facts.nodes):
+    def run(self, cluster: Cluster) -> Iterable[Finding]:
+        """Return the findings; none if the caller chose to collect *cluster* without a section in *reads*."""
+        if not all(node.sections.issuperset(self.reads) for node in cluster.nodes):
             return ()
-        return findings_until_unread(self.find, facts)
+        return findings_until_unread(self.find, cluster)

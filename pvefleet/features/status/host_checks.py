@@ -38,41 +38,41 @@ _SMALL_MTU = 469
 _INSIDE_PVE = (".ssh/", "/root/.ssh/", "%h/.ssh/")
 
 
-def health_findings(facts: Cluster, membership: Membership) -> Iterator[Finding]:
+def health_findings(cluster: Cluster, membership: Membership) -> Iterator[Finding]:
     """Yield the health problems of each node, and the differences between the nodes."""
-    yield from _differences(facts, membership)
-    off = _stopped_ha_units(facts)
+    yield from _differences(cluster, membership)
+    off = _stopped_ha_units(cluster)
     if off:
-        subject = facts.cluster or facts.here or "cluster"
+        subject = cluster.name or cluster.here or "cluster"
         evidence = [f"{unit} is inactive on {name}" for name, units in off.items() for unit in sorted(units)]
         message = "the HA services are stopped, and no HA resources are configured"
         yield HA_SERVICES_STOPPED.finding(subject, message, evidence, nodes=",".join(off))
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         health = node.get(HEALTH)
         if health is None:
             continue
         yield from _configuration(node, health)
         yield from _own_name(node, health)
-        yield from _links(facts, node, health, membership)
+        yield from _links(cluster, node, health, membership)
         yield from _logins(node, health)
         yield from host_key_findings(node)
         if health.synchronised.or_none is False:
             yield NTP_NOT_SYNCHRONIZED.finding(node.name, f"the clock on {node.name} is not synchronized by NTP")
 
 
-def _differences(facts: Cluster, membership: Membership) -> Iterator[Finding]:
-    subject = facts.cluster or facts.here or "cluster"
-    by_node = corosync_versions(facts)
+def _differences(cluster: Cluster, membership: Membership) -> Iterator[Finding]:
+    subject = cluster.name or cluster.here or "cluster"
+    by_node = corosync_versions(cluster)
     if len(set(by_node.values())) > 1:
         evidence = [f"{name} {version}" for name, version in by_node.items()]
         message = "the nodes run different versions of corosync"
         yield COROSYNC_VERSIONS_DIFFER.finding(subject, message, evidence, node=node_with_oldest_version(by_node))
-    keys = {n.name: n[HEALTH].authkey.value for n in facts.responding_nodes if n[HEALTH].authkey.or_none}
+    keys = {n.name: n[HEALTH].authkey.value for n in cluster.responding_nodes if n[HEALTH].authkey.or_none}
     yield from authkey_findings(subject, keys)
-    yield from _name_resolution_findings(facts, membership)
+    yield from _name_resolution_findings(cluster, membership)
 
 
-def _name_resolution_findings(facts: Cluster, membership: Membership) -> Iterator[Finding]:
+def _name_resolution_findings(cluster: Cluster, membership: Membership) -> Iterator[Finding]:
     """Yield a finding for each node name that resolves to different addresses.
 
     The installer puts only the node's own name into /etc/hosts, and nodes connect to each other by address. Another
@@ -80,7 +80,7 @@ def _name_resolution_findings(facts: Cluster, membership: Membership) -> Iterato
     """
     link_addresses = {address for peer in membership.peers for _, address in peer.addresses}
     seen: dict[str, dict[frozenset[str], list[str]]] = {}
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         for resolved in node[HEALTH].names.or_else(()):
             if not resolved.addresses and resolved.name not in link_addresses:
                 continue
@@ -95,7 +95,7 @@ def _name_resolution_findings(facts: Cluster, membership: Membership) -> Iterato
                 for ips, nodes in views.items()
             ]
             message = f"{name} does not resolve to the same address on all nodes"
-            asked = ",".join(node.name for node in facts.responding_nodes if node.has(HEALTH))
+            asked = ",".join(node.name for node in cluster.responding_nodes if node.has(HEALTH))
             yield NAME_RESOLVES_DIFFERENTLY.finding(name, message, evidence, nodes=asked)
 
 
@@ -131,20 +131,20 @@ def _configuration(node: ClusterNode, health: HealthFacts) -> Iterator[Finding]:
         yield CONF_FAILS_RESTART.finding(node.name, message, [verdict.error])
 
 
-def _stopped_ha_units(facts: Cluster) -> Mapping[str, Collection[str]]:
+def _stopped_ha_units(cluster: Cluster) -> Mapping[str, Collection[str]]:
     """Return the cleanly stopped HA units of each node, but only if it is known that there are no HA resources."""
     stopped = {
         node.name: [unit for unit in OPTIONAL_WITHOUT_HA if node.service(unit).or_none is ServiceState.STOPPED]
-        for node in facts.responding_nodes
-        if node.has(HEALTH) and is_ha_unused(facts)
+        for node in cluster.responding_nodes
+        if node.has(HEALTH) and is_ha_unused(cluster)
     }
     return {name: units for name, units in stopped.items() if units}
 
 
-def _links(facts: Cluster, node: ClusterNode, health: HealthFacts, membership: Membership) -> Iterator[Finding]:
+def _links(cluster: Cluster, node: ClusterNode, health: HealthFacts, membership: Membership) -> Iterator[Finding]:
     trouble = health.trouble.or_none
     if trouble is not None:
-        for (peer, link), times in sorted(count_link_flaps(facts, node, trouble, membership).items()):
+        for (peer, link), times in sorted(count_link_flaps(cluster, node, trouble, membership).items()):
             name = membership.name_of(peer)
             often = "once" if times == 1 else f"{times} times"
             message = f"corosync link {link} from {node.name} to {name} went down {often} in the last hour"

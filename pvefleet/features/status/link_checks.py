@@ -21,16 +21,16 @@ from pvefleet.model.node import ClusterNode
 from pvefleet.model.replicas.volumes import split_properties
 
 
-def with_link_interfaces(facts: Cluster, members: Membership, findings: Sequence[Finding]) -> Iterator[Finding]:
+def with_link_interfaces(cluster: Cluster, members: Membership, findings: Sequence[Finding]) -> Iterator[Finding]:
     """Yield *findings*, adding the interfaces to SINGLE_LINK. Also report SINGLE_LINK if all links share an interface.
 
-    If *facts* lacks PREFLIGHT, the findings are unchanged.
+    If *cluster* lacks PREFLIGHT, the findings are unchanged.
     """
-    interfaces = {node.name: _link_interfaces(node, members) for node in facts.responding_nodes}
+    interfaces = {node.name: _link_interfaces(node, members) for node in cluster.responding_nodes}
     only_interface = {
         name: links[0] for name, links in interfaces.items() if links and links[0] and len(set(links)) == 1
     }
-    used = _guests_per_bridge(facts) if only_interface else Counter()
+    used = _guests_per_bridge(cluster) if only_interface else Counter()
     evidence = [
         f"{name}: on interface {interface}{_shared_with(used[name, interface])}"
         for name, interface in only_interface.items()
@@ -42,14 +42,14 @@ def with_link_interfaces(facts: Cluster, members: Membership, findings: Sequence
     if not reported and any(len(interfaces[name]) > 1 for name in only_interface):
         message = f"all corosync links use the same network interface on {', '.join(only_interface)}"
         yield SINGLE_LINK.finding(
-            facts.cluster or facts.here or "cluster", message, evidence, link=_next_link_number(members)
+            cluster.name or cluster.here or "cluster", message, evidence, link=_next_link_number(members)
         )
 
 
-def shared_bridge_findings(facts: Cluster, members: Membership) -> Iterator[Finding]:
+def shared_bridge_findings(cluster: Cluster, members: Membership) -> Iterator[Finding]:
     """Yield a finding if corosync has several links and shares each of them with guests."""
-    interfaces = {node.name: _link_interfaces(node, members) for node in facts.responding_nodes}
-    used = _guests_per_bridge(facts)
+    interfaces = {node.name: _link_interfaces(node, members) for node in cluster.responding_nodes}
+    used = _guests_per_bridge(cluster)
     crowded = {
         name: links
         for name, links in interfaces.items()
@@ -62,7 +62,7 @@ def shared_bridge_findings(facts: Cluster, members: Membership) -> Iterator[Find
             for name, links in crowded.items()
             for interface in links
         ]
-        subject = facts.cluster or facts.here or "cluster"
+        subject = cluster.name or cluster.here or "cluster"
         yield NO_DEDICATED_COROSYNC_NETWORK.finding(subject, message, evidence, link=_next_link_number(members))
 
 
@@ -82,10 +82,10 @@ def _link_interfaces(node: ClusterNode, members: Membership) -> list[str]:
     return [by_address.get(find_own_address(node, address), "") for _, address in peer.addresses] if peer else []
 
 
-def _guests_per_bridge(facts: Cluster) -> Counter[tuple[str, str]]:
+def _guests_per_bridge(cluster: Cluster) -> Counter[tuple[str, str]]:
     """Return the number of guests that are attached to each bridge of each node."""
     found: Counter[tuple[str, str]] = Counter()
-    for guest in facts.guests:
+    for guest in cluster.guests:
         cards = (value for key, value in guest.conf.options if key.startswith("net")) if guest.conf else ()
         found.update({(guest.node, split_properties(f",{value}")[1].get("bridge", "")) for value in cards})
     return found

@@ -106,8 +106,8 @@ def _finding_samples(metric: str, findings: Iterable[Finding]) -> Iterator[_Samp
         yield _sample(metric, number, code=code, severity=severity)
 
 
-def _quorum_samples(facts: Cluster, members: Membership) -> Iterator[_Sample]:
-    quorum = quorum_row(facts, members)
+def _quorum_samples(cluster: Cluster, members: Membership) -> Iterator[_Sample]:
+    quorum = quorum_row(cluster, members)
     yield _sample("quorate", quorum.quorate)
     yield _sample("votes", quorum.total)
     yield _sample("expected_votes", quorum.expected)
@@ -115,9 +115,9 @@ def _quorum_samples(facts: Cluster, members: Membership) -> Iterator[_Sample]:
     yield _sample("qdevice_votes", quorum.qdevice_votes)
 
 
-def _node_samples(facts: Cluster, members: Membership) -> Iterator[_Sample]:
-    responded = {node.name: node.responded for node in facts.nodes}
-    for row in node_rows(facts, members):
+def _node_samples(cluster: Cluster, members: Membership) -> Iterator[_Sample]:
+    responded = {node.name: node.responded for node in cluster.nodes}
+    for row in node_rows(cluster, members):
         is_member = row.nodeid in members.main.members if members.main and row.nodeid is not None else None
         yield _sample("node_reachable", responded.get(row.name), node=row.name)
         yield _sample("node_member", is_member, node=row.name)
@@ -125,17 +125,17 @@ def _node_samples(facts: Cluster, members: Membership) -> Iterator[_Sample]:
         yield _sample("node_state", 1, node=row.name, state=row.state)
 
 
-def _link_samples(facts: Cluster, members: Membership) -> Iterator[_Sample]:
-    for row in link_rows(facts, members):
+def _link_samples(cluster: Cluster, members: Membership) -> Iterator[_Sample]:
+    for row in link_rows(cluster, members):
         is_up = None if row.state is LinkState.UNKNOWN else row.state is LinkState.CONNECTED
         yield _sample("link_up", is_up, link=row.link, source=row.source, target=row.target)
 
 
-def _ha_samples(facts: Cluster) -> Iterator[_Sample]:
-    if not facts.has(HA):
+def _ha_samples(cluster: Cluster) -> Iterator[_Sample]:
+    if not cluster.has(HA):
         return
-    model = facts.ha
-    resources = service_rows(facts, model, ())
+    model = cluster.ha
+    resources = service_rows(cluster, model, ())
     summary = summarize_ha(model, resources)
     yield _sample("ha_state", 1, state=summary.state)
     yield _sample("ha_manager_state", 1, state=summary.manager_state)
@@ -145,20 +145,20 @@ def _ha_samples(facts: Cluster) -> Iterator[_Sample]:
         yield _sample("ha_resource_state", 1, resource=row.sid, state=row.state if summary.states else "unknown")
 
 
-def _replication_samples(facts: Cluster) -> Iterator[_Sample]:
-    if not facts.has(REPLICATION):
+def _replication_samples(cluster: Cluster) -> Iterator[_Sample]:
+    if not cluster.has(REPLICATION):
         return
     # Without replication.cfg, a guest's former node may report the same job with an older time. The newest row wins.
-    rows = sorted(job_rows(facts.replication), key=lambda row: _timestamp(row.last_sync) or 0)
+    rows = sorted(job_rows(cluster.replication), key=lambda row: _timestamp(row.last_sync) or 0)
     for (vmid, target), row in sorted({(row.guest, row.target): row for row in rows}.items()):
         yield _sample("replication_state", 1, vmid=vmid, target=target, state=row.state)
         yield _sample("replica_timestamp_seconds", _timestamp(row.last_sync), vmid=vmid, target=target)
 
 
-def _backup_samples(facts: Cluster) -> Iterator[_Sample]:
-    if not facts.has(GUEST_CONFIGS):
+def _backup_samples(cluster: Cluster) -> Iterator[_Sample]:
+    if not cluster.has(GUEST_CONFIGS):
         return
-    for vmid, backup in sorted(backup_times(facts).items()):
+    for vmid, backup in sorted(backup_times(cluster).items()):
         yield _sample("backup_state", 1, vmid=vmid, state=backup.state)
         yield _sample("backup_timestamp_seconds", backup.taken, vmid=vmid)
 

@@ -18,8 +18,8 @@ _PMXCFS = Path("/etc/pve")
 _HINT = "choose a file in node exporter's textfile directory that this user may write"
 
 
-def write_metrics(path: Path, facts: Cluster, report: CheckReport) -> None:
-    """Replace *path* atomically with the metrics of *facts* and *report*, readable by every user.
+def write_metrics(path: Path, cluster: Cluster, report: CheckReport) -> None:
+    """Replace *path* atomically with the metrics of *cluster* and *report*, readable by every user.
 
     Raises:
         Undelivered: the file cannot be written. An existing file is then unchanged.
@@ -30,7 +30,7 @@ def write_metrics(path: Path, facts: Cluster, report: CheckReport) -> None:
         if not report.nodes_read:
             with suppress(OSError):
                 previous = path.read_text("utf-8", "replace")
-        text = metrics_text(facts, report, previous=previous)
+        text = metrics_text(cluster, report, previous=previous)
         replace_file(path, text.encode(), mode=0o644, require_directory_sync=False)
     except OSError as error:
         raise _unwritable(path, error.strerror or str(error)) from error

@@ -40,34 +40,34 @@ _AFTER_TAKEOVER = (
 )
 
 
-def linked_sites(facts: Cluster) -> tuple[str, ...]:
+def linked_sites(cluster: Cluster) -> tuple[str, ...]:
     """Return the clusters that existing guests are held for, or may have been taken over from."""
-    existing = reported_guests(facts).or_else({})
-    sources = {vmid: record.source for vmid, record in other_site.takeover_records(facts).or_else({}).items()}
-    holds = {vmid: guest.site for vmid, guest in held_guests(facts).or_else({}).items() if guest.site}
+    existing = reported_guests(cluster).or_else({})
+    sources = {vmid: record.source for vmid, record in other_site.takeover_records(cluster).or_else({}).items()}
+    holds = {vmid: guest.site for vmid, guest in held_guests(cluster).or_else({}).items() if guest.site}
     return tuple(sorted({site for vmid, site in (*sources.items(), *holds.items()) if vmid in existing}))
 
 
-def is_silent(facts: Cluster) -> bool:
+def is_silent(cluster: Cluster) -> bool:
     """Check that no node of the cluster has answered a login."""
-    return not any(map(has_answered_login, facts.nodes))
+    return not any(map(has_answered_login, cluster.nodes))
 
 
 def standby_findings(
-    facts: Cluster, standbys: Iterable[str], standby_facts: Iterable[Cluster] = ()
+    cluster: Cluster, standbys: Iterable[str], standby_facts: Iterable[Cluster] = ()
 ) -> Iterator[Finding]:
     """Yield a finding for each of a silent cluster's *standbys*. After a takeover, only for those that took over."""
-    if not is_silent(facts):
+    if not is_silent(cluster):
         return
-    taken_over = {site.cluster: vmids for site in standby_facts if (vmids := taken_over_guests(site, facts.cluster))}
+    taken_over = {site.cluster: vmids for site in standby_facts if (vmids := taken_over_guests(site, cluster.name))}
     for name in taken_over or standbys:
         if name in taken_over:
             guests = format_vmids(taken_over[name])
-            message = f"no node of {facts.cluster} responds; its standby {name} has taken over {guests}"
-            yield STANDBY_CAN_TAKE_OVER.finding(facts.cluster, message, fix=_AFTER_TAKEOVER, standby=name)
+            message = f"no node of {cluster.name} responds; its standby {name} has taken over {guests}"
+            yield STANDBY_CAN_TAKE_OVER.finding(cluster.name, message, fix=_AFTER_TAKEOVER, standby=name)
         else:
-            message = f"no node of {facts.cluster} responds; its standby is {name}"
-            yield STANDBY_CAN_TAKE_OVER.finding(facts.cluster, message, standby=name)
+            message = f"no node of {cluster.name} responds; its standby is {name}"
+            yield STANDBY_CAN_TAKE_OVER.finding(cluster.name, message, standby=name)
 
 
 def taken_over_guests(site: Cluster, source: str) -> list[int]:
@@ -80,48 +80,48 @@ def taken_over_guests(site: Cluster, source: str) -> list[int]:
     return sorted(guest.vmid for guest in restored if guest.running_on or not guest.held_for)
 
 
-def other_site_findings(facts: Cluster) -> Iterator[Finding]:
-    """Yield the state of the guests that exist at two sites. *facts* must hold their configurations and those sites."""
-    own = SiteGuests(facts).by_vmid
+def other_site_findings(cluster: Cluster) -> Iterator[Finding]:
+    """Yield the state of the guests that exist at two sites. The facts need their configurations and those sites."""
+    own = SiteGuests(cluster).by_vmid
     by_site: dict[str, dict[SiteGuest, SiteLink]] = {}
-    for guest in facts.guests:
-        if guest.vmid in own and (link := other_site.link_of(facts, guest)):
+    for guest in cluster.guests:
+        if guest.vmid in own and (link := other_site.link_of(cluster, guest)):
             by_site.setdefault(link.site, {})[own[guest.vmid]] = link
     unlinked = [
         pair
-        for pair in standby.second_instances(facts)
+        for pair in standby.second_instances(cluster)
         if pair.original.identity and pair.original not in by_site.get(pair.standby.cluster, ())
     ]
-    yield from _unlinked_findings(facts, unlinked)
+    yield from _unlinked_findings(cluster, unlinked)
     for site, links in by_site.items():
-        yield from _site_findings(facts, site, links)
-    yield from (finding for finding in standby.unread_findings(facts, as_note=True) if finding.subject not in by_site)
+        yield from _site_findings(cluster, site, links)
+    yield from (finding for finding in standby.unread_findings(cluster, as_note=True) if finding.subject not in by_site)
 
 
-def _unlinked_findings(facts: Cluster, pairs: Sequence[InstancePair]) -> Iterator[Finding]:
+def _unlinked_findings(cluster: Cluster, pairs: Sequence[InstancePair]) -> Iterator[Finding]:
     """Yield the findings about originals that nothing in this cluster keeps from starting."""
     twice, newer = [], []
     for pair in pairs:
         # A pending cluster.start may start a guest that has neither onboot nor HA.
-        if pair.copy.is_active and (pair.original.is_active or is_start_pending(facts)):
+        if pair.copy.is_active and (pair.original.is_active or is_start_pending(cluster)):
             twice.append(pair)
         elif pair.copy_is_newer and pair.outdated is not pair.copy:
             newer.append(pair)
-    yield from standby.both_sites_findings(facts, twice)
+    yield from standby.both_sites_findings(cluster, twice)
     yield from standby.newer_copy_findings(newer)
 
 
-def _site_findings(facts: Cluster, site: str, links: dict[SiteGuest, SiteLink]) -> Iterator[Finding]:
+def _site_findings(cluster: Cluster, site: str, links: dict[SiteGuest, SiteLink]) -> Iterator[Finding]:
     active = {
-        guest: [other for other in other_site.counterparts(facts, link) if other.is_active]
+        guest: [other for other in other_site.counterparts(cluster, link) if other.is_active]
         for guest, link in links.items()
     }
-    if other_facts := other_site.site_facts(facts, site):
+    if other_facts := other_site.site_facts(cluster, site):
         twice = ((guest, other) for guest, others in active.items() if guest.is_active for other in others)
         yield from standby.both_sites_findings(
-            facts, (standby.pair_of(facts, guest, other_facts, other) for guest, other in twice)
+            cluster, (standby.pair_of(cluster, guest, other_facts, other) for guest, other in twice)
         )
-    state, problem = _site_state(facts, site)
+    state, problem = _site_state(cluster, site)
     if problem and any(guest.is_active for guest in links):
         yield SITE_NOT_CHECKED.finding(site, f"it is unknown whether {site} also runs the guests: {problem}")
     groups: dict[Kind, list[int]] = {}
@@ -129,7 +129,7 @@ def _site_findings(facts: Cluster, site: str, links: dict[SiteGuest, SiteLink]) 
         groups.setdefault(_kind(guest, is_active_there=bool(active[guest])), []).append(guest.vmid)
     for kind, vmids in groups.items():
         message = _MESSAGES[kind].format(site=site, guests=format_vmids(vmids))
-        yield kind.finding(site, message, [state], affected=vmids, guests=selector_for(vmids), here=facts.cluster)
+        yield kind.finding(site, message, [state], affected=vmids, guests=selector_for(vmids), here=cluster.name)
 
 
 def _kind(guest: SiteGuest, *, is_active_there: bool) -> Kind:
@@ -142,14 +142,14 @@ def _kind(guest: SiteGuest, *, is_active_there: bool) -> Kind:
     return GUESTS_RUN_AT_NO_SITE if guest.should_run else HELD_FOR_OTHER_SITE
 
 
-def _site_state(facts: Cluster, site: str) -> tuple[str, str]:
+def _site_state(cluster: Cluster, site: str) -> tuple[str, str]:
     """Return a line about the other cluster, and why its guests are unknown although it is not silent."""
-    other = other_site.site_facts(facts, site)
+    other = other_site.site_facts(cluster, site)
     if other is None:
         return f"{site} was not checked, because it is not in hosts.toml", ""
     if all(map(is_unpinned, other.nodes)):
         return f"{site} was not checked, because its host keys are not pinned; run cluster.trust when it is back", ""
     unread = [node.name for node in other.nodes if not node.responded and has_answered_login(node)]
-    problem = f"{listed(unread)} answered, but could not be read" if unread else other_site.site_problem(facts, site)
+    problem = f"{listed(unread)} answered, but could not be read" if unread else other_site.site_problem(cluster, site)
     silent = [node.name for node in other.nodes if not has_answered_login(node)]
     return f"no response from {listed(silent)}" if silent else f"all nodes of {site} respond", problem

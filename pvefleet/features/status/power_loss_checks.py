@@ -16,15 +16,15 @@ _SAME_OUTAGE_SECONDS = 3600
 """Nodes that have booted within this time of each other are taken to have failed together."""
 
 
-def power_loss_findings(facts: Cluster) -> Iterator[Finding]:
+def power_loss_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding if all responding nodes have crashed recently. One node of several proves no power loss."""
-    nodes = facts.responding_nodes
+    nodes = cluster.responding_nodes
     uptimes = {node.name: node.machine.value.uptime for node in nodes if node.machine.or_none and _has_crashed(node)}
-    if len(uptimes) < max(len(nodes), min(2, len(facts.nodes)), 1):
+    if len(uptimes) < max(len(nodes), min(2, len(cluster.nodes)), 1):
         return
     if max(uptimes.values()) - min(uptimes.values()) <= _SAME_OUTAGE_SECONDS:
         message = f"{listed(list(uptimes))} booted {span(min(uptimes.values()))} ago without a clean shutdown"
-        yield RESTARTED_WITHOUT_SHUTDOWN.finding(facts.cluster or facts.here or "cluster", message, node=min(uptimes))
+        yield RESTARTED_WITHOUT_SHUTDOWN.finding(cluster.name or cluster.here or "cluster", message, node=min(uptimes))
 
 
 def _has_crashed(node: ClusterNode) -> bool:

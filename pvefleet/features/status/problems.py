@@ -9,17 +9,17 @@ from pvefleet.features.status.reports import status_findings
 from pvefleet.model.cluster import Cluster
 
 
-def status_problems(facts: Cluster, *, rpo_seconds: float | None = None) -> list[Finding]:
+def status_problems(cluster: Cluster, *, rpo_seconds: float | None = None) -> list[Finding]:
     """Return the warnings and critical findings of ``cluster.status`` for a poll of its sections.
 
     Findings about pvefleet's own agent are left out, because they say nothing about the cluster.
     """
-    findings = status_findings(facts, facts.membership, rpo_seconds=rpo_seconds)
+    findings = status_findings(cluster, cluster.membership, rpo_seconds=rpo_seconds)
     return [finding for finding in findings if finding.severity is not Severity.INFO and finding.code[:3] != "AGT"]
 
 
-def is_healthy(facts: Cluster, *, rpo_seconds: float | None = None) -> bool:
+def is_healthy(cluster: Cluster, *, rpo_seconds: float | None = None) -> bool:
     """Check that the status has no problem, and no reason to query the storages."""
-    if any(is_status_daemon_running(node) and needs_storage_query(facts, node) for node in facts.responding_nodes):
+    if any(is_status_daemon_running(node) and needs_storage_query(cluster, node) for node in cluster.responding_nodes):
         return False
-    return not status_problems(facts, rpo_seconds=rpo_seconds)
+    return not status_problems(cluster, rpo_seconds=rpo_seconds)

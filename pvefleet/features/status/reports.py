@@ -100,26 +100,26 @@ def overrides(findings: Sequence[Finding]) -> tuple[Override, ...]:
     return tuple(found)
 
 
-def urgent_storage_findings(facts: Cluster) -> list[Finding]:
+def urgent_storage_findings(cluster: Cluster) -> list[Finding]:
     """Return the storage faults that are cheap to detect. They name the guests at risk if GUEST_CONFIGS was read."""
-    pools = (*pool_state_findings(facts), *thin_pool_findings(facts))
-    return [*pools, *hung_mount_findings(facts), *disk_space_findings(facts)]
+    pools = (*pool_state_findings(cluster), *thin_pool_findings(cluster))
+    return [*pools, *hung_mount_findings(cluster), *disk_space_findings(cluster)]
 
 
-def _confirmed_storage_findings(facts: Cluster) -> Iterator[Finding]:
+def _confirmed_storage_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the findings from the sections that ``cluster.status`` reads only if a storage may hang."""
-    yield from suspected_storage_findings(facts)
-    yield from offline_storage_findings(facts)
-    explained = {name for nodes in suspected_storages(facts).values() for name in nodes}
-    for node in facts.responding_nodes:
+    yield from suspected_storage_findings(cluster)
+    yield from offline_storage_findings(cluster)
+    explained = {name for nodes in suspected_storages(cluster).values() for name in nodes}
+    for node in cluster.responding_nodes:
         unread = (None if node.name in explained else node.get(STORAGE_STATES), node.get(SILENT_TASKS))
         yield from unread_source_findings(node, filter(None, unread))
-    if all(SILENT_TASKS in node.sections for node in facts.responding_nodes):
-        yield from stalled_task_findings(facts)
+    if all(SILENT_TASKS in node.sections for node in cluster.responding_nodes):
+        yield from stalled_task_findings(cluster)
 
 
 def status_findings(
-    facts: Cluster,
+    cluster: Cluster,
     members: Membership,
     *,
     rpo_seconds: float | None = None,
@@ -128,33 +128,33 @@ def status_findings(
     """Return the cluster's current problems, causes first. HA and replication are included if they were read.
 
     *rpo_seconds* is the maximum age of a replica; if it is None, the age is not checked. *storage_facts*
-    replace *facts* for the findings about storages.
+    replace *cluster* for the findings about storages.
     """
     found: list[Finding] = []
 
-    def add(*finders: Callable[[Cluster], Iterable[Finding]], source: Cluster = facts) -> None:
+    def add(*finders: Callable[[Cluster], Iterable[Finding]], source: Cluster = cluster) -> None:
         for find in finders:
             found.extend(findings_until_unread(find, source))
 
-    add(lambda _: cluster_findings(facts, members), pending_start_findings, run_findings, write_failure_findings)
-    add(urgent_storage_findings, source=storage_facts or facts)
+    add(lambda _: cluster_findings(cluster, members), pending_start_findings, run_findings, write_failure_findings)
+    add(urgent_storage_findings, source=storage_facts or cluster)
     if storage_facts:
         add(_confirmed_storage_findings, source=storage_facts)
     add(daemon_findings)
-    add(stalled_daemon_findings, source=storage_facts or facts)
-    if facts.has(HA):
-        add(lambda _: ha_findings(facts, members), stopped_ha_guest_findings)
+    add(stalled_daemon_findings, source=storage_facts or cluster)
+    if cluster.has(HA):
+        add(lambda _: ha_findings(cluster, members), stopped_ha_guest_findings)
     add(failback_findings)
-    if facts.has(REPLICATION):
-        add(lambda _: replication_findings(facts, members, rpo_seconds=rpo_seconds))
+    if cluster.has(REPLICATION):
+        add(lambda _: replication_findings(cluster, members, rpo_seconds=rpo_seconds))
     add(stale_lock_findings)
-    add(lambda _: (with_thin_pool_as_cause(facts, finding) for finding in real_state_findings(facts)))
+    add(lambda _: (with_thin_pool_as_cause(cluster, finding) for finding in real_state_findings(cluster)))
     add(endangered_guest_findings)
     blocked = [_owner(finding) for finding in found if finding.code in _CAUSES[ONBOOT_START_FAILED]]
-    add(lambda _: missed_onboot_findings(facts, [int(vmid) for vmid in blocked if vmid.isdecimal()]))
+    add(lambda _: missed_onboot_findings(cluster, [int(vmid) for vmid in blocked if vmid.isdecimal()]))
     add(owed_guest_findings, leftover_test_findings, kernel_findings, agent_findings, last_seen_findings)
-    found = list(with_start_first(facts, found))
-    return _merge_into_failed_runs(_merge_consequences(with_start_as_fix(found)), stopped_runs_by_guest(facts))
+    found = list(with_start_first(cluster, found))
+    return _merge_into_failed_runs(_merge_consequences(with_start_as_fix(found)), stopped_runs_by_guest(cluster))
 
 
 _CAUSES: Mapping[str, frozenset[str]] = {
@@ -208,7 +208,7 @@ def _merge_into_failed_runs(findings: Sequence[Finding], runs: Mapping[str, str]
 
 
 def status_report(
-    facts: Cluster,
+    cluster: Cluster,
     *,
     rpo_seconds: float | None = None,
     storage_facts: Cluster | None = None,
@@ -218,56 +218,56 @@ def status_report(
 
     *confirmed* are findings that needed two polls. They come first, because they cannot wait for another repair.
     """
-    members = facts.membership
-    findings = [*confirmed, *status_findings(facts, members, rpo_seconds=rpo_seconds, storage_facts=storage_facts)]
+    members = cluster.membership
+    findings = [*confirmed, *status_findings(cluster, members, rpo_seconds=rpo_seconds, storage_facts=storage_facts)]
     return StatusReport(
-        **common_fields(facts, findings),
-        config_version=agreed_config_version(facts),
-        quorum=quorum_row(facts, members),
-        qdevice=qdevice_row(facts, members),
+        **common_fields(cluster, findings),
+        config_version=agreed_config_version(cluster),
+        quorum=quorum_row(cluster, members),
+        qdevice=qdevice_row(cluster, members),
         overrides=overrides(findings),
-        nodes=node_rows(facts, members),
-        links=link_rows(facts, members),
-        guests=guest_rows(facts),
-        ha=ha_summary(facts) if facts.has(HA) else None,
-        replication=replication_summary(facts) if facts.has(REPLICATION) else None,
-        usage=usage_rows(facts),
+        nodes=node_rows(cluster, members),
+        links=link_rows(cluster, members),
+        guests=guest_rows(cluster),
+        ha=ha_summary(cluster) if cluster.has(HA) else None,
+        replication=replication_summary(cluster) if cluster.has(REPLICATION) else None,
+        usage=usage_rows(cluster),
     )
 
 
-def nodes_report(facts: Cluster) -> NodesReport:
+def nodes_report(cluster: Cluster) -> NodesReport:
     """Return the report of ``cluster.nodes``: the nodes and what is wrong with them."""
-    report = status_report(facts)
+    report = status_report(cluster)
     findings = [finding for finding in report.findings if not finding.code.startswith("LNK")]
-    return NodesReport(**common_fields(facts, findings), nodes=report.nodes)
+    return NodesReport(**common_fields(cluster, findings), nodes=report.nodes)
 
 
-def links_report(facts: Cluster) -> LinksReport:
+def links_report(cluster: Cluster) -> LinksReport:
     """Return the report of ``cluster.links``: the link matrix and what is wrong with links and membership."""
-    report = status_report(facts)
+    report = status_report(cluster)
     prefixes = ("LNK", "NOD", "COR", "QUO", "OUT", CONF_FAILS_RESTART)
     findings = [finding for finding in report.findings if finding.code.startswith(prefixes)]
     names = tuple(node.name for node in report.nodes)
-    return LinksReport(**common_fields(facts, findings), node_names=names, links=report.links)
+    return LinksReport(**common_fields(cluster, findings), node_names=names, links=report.links)
 
 
-def node_rows(facts: Cluster, members: Membership) -> tuple[NodeRow, ...]:
+def node_rows(cluster: Cluster, members: Membership) -> tuple[NodeRow, ...]:
     """Return one row per node of hosts.toml, then one per member that hosts.toml does not list."""
-    rows = [_row(facts, node, members) for node in facts.nodes]
-    known = {node.name for node in facts.nodes}
-    rows += [_unlisted(facts, peer, members) for peer in members.peers if peer.name not in known]
-    return tuple(sorted(rows, key=lambda row: row.nodeid or 0)) if facts.here else tuple(rows)
+    rows = [_row(cluster, node, members) for node in cluster.nodes]
+    known = {node.name for node in cluster.nodes}
+    rows += [_unlisted(cluster, peer, members) for peer in members.peers if peer.name not in known]
+    return tuple(sorted(rows, key=lambda row: row.nodeid or 0)) if cluster.here else tuple(rows)
 
 
-def _row(facts: Cluster, node: ClusterNode, members: Membership) -> NodeRow:
+def _row(cluster: Cluster, node: ClusterNode, members: Membership) -> NodeRow:
     peer = members.by_name(node.name)
     quorum = node.quorum.or_none
     machine = node.machine.or_none
-    vms, vms_running, containers, containers_running = _guest_counts(facts, node.pve_name, node)
+    vms, vms_running, containers, containers_running = _guest_counts(cluster, node.pve_name, node)
     return NodeRow(
         name=node.name,
         nodeid=peer.nodeid if peer else (quorum.nodeid if quorum else None),
-        state=_state(facts, node, members),
+        state=_state(cluster, node, members),
         votes=peer.votes if peer else None,
         quorate=quorum.quorate if quorum else None,
         member_of=tuple(members.name_of(member.nodeid) for member in quorum.members) if quorum else (),
@@ -286,10 +286,10 @@ def _row(facts: Cluster, node: ClusterNode, members: Membership) -> NodeRow:
     )
 
 
-def _unlisted(facts: Cluster, peer: Peer, members: Membership) -> NodeRow:
-    vms, _, containers, _ = _guest_counts(facts, peer.name, None)
+def _unlisted(cluster: Cluster, peer: Peer, members: Membership) -> NodeRow:
+    vms, _, containers, _ = _guest_counts(cluster, peer.name, None)
     views = [viewer for part in members.partitions if peer.nodeid in part.members for viewer in part.viewers]
-    where = "not queried from this node" if facts.here else "not listed in hosts.toml"
+    where = "not queried from this node" if cluster.here else "not listed in hosts.toml"
     if views:
         where += f"; in the corosync membership of {', '.join(views)}"
     elif members.partitions:
@@ -321,15 +321,15 @@ def _addresses(peer: Peer | None) -> tuple[LinkAddress, ...]:
     return tuple(LinkAddress(number, address) for number, address in peer.addresses) if peer else ()
 
 
-def _state(facts: Cluster, node: ClusterNode, members: Membership) -> NodeState:
+def _state(cluster: Cluster, node: ClusterNode, members: Membership) -> NodeState:
     if not node.responded:
         if members.seen_by(node.name):
             return NodeState.UNREACHED
-        has_witness = members.partitions and not isolated_observers(facts, members)
+        has_witness = members.partitions and not isolated_observers(cluster, members)
         return NodeState.OFFLINE if has_witness else NodeState.NOT_SEEN
     if node.quorum.kind is ProblemKind.NOT_READ or is_unread_due_to_load(node, node.quorum):
         return NodeState.NOT_SEEN
-    if is_quorum_tool_slow(facts, node):
+    if is_quorum_tool_slow(cluster, node):
         return (
             NodeState.ONLINE
             if members.main and members.main.viewers[0] in members.seen_by(node.name)
@@ -356,7 +356,7 @@ def _note(node: ClusterNode) -> str:
 
 
 def _guest_counts(
-    facts: Cluster, pve_name: str, node: ClusterNode | None
+    cluster: Cluster, pve_name: str, node: ClusterNode | None
 ) -> tuple[int | None, int | None, int | None, int | None]:
     """Return the numbers of VMs, running VMs, containers and running containers on a node.
 
@@ -366,7 +366,7 @@ def _guest_counts(
     here = node.local_guests.or_none if node else None
 
     def count_running(vmids: Iterable[int]) -> int:
-        states = (displayed_state(facts, node.name if node else "", vmid, GuestState.RUNNING) for vmid in vmids)
+        states = (displayed_state(cluster, node.name if node else "", vmid, GuestState.RUNNING) for vmid in vmids)
         return sum(state is GuestState.RUNNING for state, _ in states)
 
     if here is not None:
@@ -374,9 +374,9 @@ def _guest_counts(
         running_ct = Counter(guest.status for guest in here.containers)["running"]
         return len(here.vms), running_vms, len(here.containers), running_ct
     processes = node.guest_processes.or_none if node else None
-    guests = guest_list_of(facts, node.name) if node and node.known_guests.is_read else reported_guests(facts)
+    guests = guest_list_of(cluster, node.name) if node and node.known_guests.is_read else reported_guests(cluster)
     if guests.is_read:
-        own_guests = guests_on(guests.value, facts.names.in_inventory(pve_name))
+        own_guests = guests_on(guests.value, cluster.names.in_inventory(pve_name))
         kinds = Counter(own_guests.values())
         running = [(vmid, kind) for vmid, kind in own_guests.items() if processes and vmid in processes.running]
         vms = count_running(vmid for vmid, kind in running if kind == "qemu") if processes else None
@@ -385,12 +385,14 @@ def _guest_counts(
     return None, None, None, None
 
 
-def usage_rows(facts: Cluster) -> tuple[UsageRow, ...]:
+def usage_rows(cluster: Cluster) -> tuple[UsageRow, ...]:
     """Return one row for each responding node; none if the usage was not read, as in an older recording."""
-    return tuple(_usage_row(facts, node) for node in facts.responding_nodes if node.sections.issuperset(USAGE_SECTIONS))
+    return tuple(
+        _usage_row(cluster, node) for node in cluster.responding_nodes if node.sections.issuperset(USAGE_SECTIONS)
+    )
 
 
-def _usage_row(facts: Cluster, node: ClusterNode) -> UsageRow:
+def _usage_row(cluster: Cluster, node: ClusterNode) -> UsageRow:
     root, memory, statistics = node[ROOT_DISK].or_none, node[MEMORY_USAGE].or_none, node[STATISTICS].or_none
     cpu_share = statistics.cpu_share if statistics else None
     return UsageRow(
@@ -402,6 +404,6 @@ def _usage_row(facts: Cluster, node: ClusterNode) -> UsageRow:
         root_total_bytes=root.space.total if root else None,
         root_used_bytes=root.space.used if root else None,
         storages=tuple(
-            StorageUsage(name, usage.total, usage.used) for name, usage in storage_usage(facts, node).items()
+            StorageUsage(name, usage.total, usage.used) for name, usage in storage_usage(cluster, node).items()
         ),
     )

@@ -23,32 +23,32 @@ _PROPAGATION_SECONDS = 60.0
 """Seconds that it may take until all nodes have learned that a run has started or ended."""
 
 
-def run_findings(facts: Cluster) -> Iterator[Finding]:
-    """Yield one finding for each run that holds a lease. Yield nothing unless *facts* include the RUNS section."""
+def run_findings(cluster: Cluster) -> Iterator[Finding]:
+    """Yield one finding for each run that holds a lease. Yield nothing unless the facts include the RUNS section."""
     held: dict[str, dict[str, HeldRun]] = {}
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         held_run = node[RUNS].or_none
         if held_run is not None:
             held.setdefault(held_run.run, {})[node.name] = held_run
     for run, copies in sorted(held.items()):
-        yield _run_finding(facts, run, copies)
+        yield _run_finding(cluster, run, copies)
 
 
-def stopped_runs_by_guest(facts: Cluster) -> Mapping[str, str]:
+def stopped_runs_by_guest(cluster: Cluster) -> Mapping[str, str]:
     """Return the ID of each stopped run by the VMIDs of its failed steps, which have IDs such as ``rollback/100``."""
-    copies = (node[RUNS].or_none for node in facts.responding_nodes if node.has(RUNS))
+    copies = (node[RUNS].or_none for node in cluster.responding_nodes if node.has(RUNS))
     stopped = (copy for copy in copies if copy is not None and copy.state in _STOPPED)
     return {vmid: copy.run for copy in stopped for step in copy.failed_steps for vmid in step.split("/")[1:2]}
 
 
-def _run_finding(facts: Cluster, run: str, copies: Mapping[str, HeldRun]) -> Finding:
+def _run_finding(cluster: Cluster, run: str, copies: Mapping[str, HeldRun]) -> Finding:
     # A node that was isolated in the meantime has an older copy.
     latest = max(copies.values(), key=lambda copy: (copy.at, copy.procedure))
     idle_seconds = min(copy.idle_seconds for copy in copies.values())
     description = f"{latest.procedure or 'a run'} by {latest.owner}"
     evidence = [f"run {run}, started {latest.started}"] if latest.started else [f"run {run}"]
     evidence.append(f"lease held on {', '.join(copies)}; last journal entry {span(max(0.0, idle_seconds))} ago")
-    if stale_reason := _stale_reason(facts, latest, copies) if idle_seconds > _PROPAGATION_SECONDS else "":
+    if stale_reason := _stale_reason(cluster, latest, copies) if idle_seconds > _PROPAGATION_SECONDS else "":
         return STALE_LEASE.finding(run, f"stale lease on {', '.join(copies)}: {description} {stale_reason}", evidence)
     if timers := {node: copy.fired_timer for node, copy in copies.items() if copy.fired_timer}:
         decisive, *others = describe_fired_timers(timers)
@@ -68,7 +68,7 @@ def _run_finding(facts: Cluster, run: str, copies: Mapping[str, HeldRun]) -> Fin
     if latest.rescued_by:
         evidence.append(f"its guests were rescued by run {latest.rescued_by}")
         return RUN_UNFINISHED.finding(run, finding.message, evidence, fix=(abort_after_rescue(run),))
-    if lost := lost_holders(facts, latest):
+    if lost := lost_holders(cluster, latest):
         resume = pvefleet_step("resume the run", TaskCall("run.resume", run), condition="If all nodes return")
         return finding.with_advice((abort_step(latest, lost), resume))
     if latest.has_failed_again:
@@ -77,11 +77,11 @@ def _run_finding(facts: Cluster, run: str, copies: Mapping[str, HeldRun]) -> Fin
     return finding
 
 
-def _stale_reason(facts: Cluster, known: HeldRun, copies: Mapping[str, HeldRun]) -> str:
+def _stale_reason(cluster: Cluster, known: HeldRun, copies: Mapping[str, HeldRun]) -> str:
     """Return a clause on why the lease is stale, or an empty string if the run may still continue."""
-    fingerprints = {node.name: node.fingerprint for node in facts.responding_nodes if node.name in copies}
+    fingerprints = {node.name: node.fingerprint for node in cluster.responding_nodes if node.name in copies}
     if compare_with_cluster(known.cluster, fingerprints, list(copies)).match is ClusterMatch.ANOTHER:
         return "belongs to another cluster"
     if not known.procedure:
         return "was never started"
-    return "has already finished" if is_left_over(facts, known) else ""
+    return "has already finished" if is_left_over(cluster, known) else ""

@@ -31,25 +31,25 @@ _WITHOUT_TASK = frozenset({HIBERNATED, "mounted", "fstrim"})
 _HELD_FROM_OTHER_NODES = CLONE_LOCKS | {"migrate"}
 
 
-def stale_lock_findings(facts: Cluster) -> Iterator[Finding]:
-    """Yield the findings about locks that no task holds. *facts* need GUESTS and MACHINE_STATES."""
-    for guest in _suspects(facts):
-        yield from lock_findings(facts, guest)
+def stale_lock_findings(cluster: Cluster) -> Iterator[Finding]:
+    """Yield the findings about locks that no task holds. The facts need GUESTS and MACHINE_STATES."""
+    for guest in _suspects(cluster):
+        yield from lock_findings(cluster, guest)
 
 
-def suspected_locks(facts: Cluster) -> frozenset[Lock]:
+def suspected_locks(cluster: Cluster) -> frozenset[Lock]:
     """Return the locks that no task seems to hold. If there are any, ``cluster.status`` polls again."""
-    states = {node.name: seen.value for node in facts.nodes if (seen := node.get(MACHINE_STATES)) and seen.or_none}
+    states = {node.name: seen.value for node in cluster.nodes if (seen := node.get(MACHINE_STATES)) and seen.or_none}
     latest = {name: state.latest_tasks for name, state in states.items()}
     return frozenset(
-        (guest.vmid, guest.lock, latest.get(guest.node, {}).get(str(guest.vmid))) for guest in _suspects(facts)
+        (guest.vmid, guest.lock, latest.get(guest.node, {}).get(str(guest.vmid))) for guest in _suspects(cluster)
     )
 
 
-def without_new_locks(facts: Cluster, earlier: Collection[Lock]) -> Cluster:
-    """Return *facts* without the suspected locks that are not among the *earlier* suspects."""
-    new = {vmid for vmid, *_ in suspected_locks(facts).difference(earlier)}
-    return replace(facts, nodes=tuple(_without_locks(node, new) for node in facts.nodes)) if new else facts
+def without_new_locks(cluster: Cluster, earlier: Collection[Lock]) -> Cluster:
+    """Return *cluster* without the suspected locks that are not among the *earlier* suspects."""
+    new = {vmid for vmid, *_ in suspected_locks(cluster).difference(earlier)}
+    return replace(cluster, nodes=tuple(_without_locks(node, new) for node in cluster.nodes)) if new else cluster
 
 
 def _without_locks(node: ClusterNode, vmids: Collection[int]) -> ClusterNode:
@@ -65,17 +65,17 @@ def _locked_guests(node: ClusterNode) -> tuple[LockedGuest, ...]:
     return node.local_guests.value.locked if node.local_guests.or_none else ()
 
 
-def _suspects(facts: Cluster) -> Iterator[Guest]:
-    if not any(map(_locked_guests, facts.responding_nodes)):
+def _suspects(cluster: Cluster) -> Iterator[Guest]:
+    if not any(map(_locked_guests, cluster.responding_nodes)):
         return
-    members = facts.membership
-    outside = facts.outside_hosts if members.peers else {}
-    nodes = [node for node in facts.responding_nodes if node.name not in outside]
+    members = cluster.membership
+    outside = cluster.outside_hosts if members.peers else {}
+    nodes = [node for node in cluster.responding_nodes if node.name not in outside]
     tasks = RunningTasks({node.name: running_tasks(node) for node in nodes})
     online = {members.name_of(nodeid) for part in members.partitions for nodeid in part.members}
     for node in nodes:
         # Without quorum, the node's copy of a configuration may be outdated, and no lock can be removed.
-        if not is_pmxcfs_writable(facts, node=node.name).met:
+        if not is_pmxcfs_writable(cluster, node=node.name).met:
             continue
         unproven = _WITHOUT_TASK if online <= tasks.read_nodes else _WITHOUT_TASK | _HELD_FROM_OTHER_NODES
         resources = ha_resources(node)

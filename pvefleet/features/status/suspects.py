@@ -28,31 +28,31 @@ _PATH = re.compile(r"(?:^|:)(/\S+|snippets/[^,\s]+)")
 """A hook or a bind mount."""
 
 
-def searched_failures(facts: Cluster, findings: Sequence[Finding]) -> dict[int, Failure]:
+def searched_failures(cluster: Cluster, findings: Sequence[Finding]) -> dict[int, Failure]:
     """Return the failures whose suspects are shown, by the position of their findings."""
     found = [(position, finding.failure) for position, finding in enumerate(findings) if finding.failure]
-    return {position: _completed(facts, failure) for position, failure in found[:_MAX_FAILURES]}
+    return {position: _completed(cluster, failure) for position, failure in found[:_MAX_FAILURES]}
 
 
-def _completed(facts: Cluster, failure: Failure) -> Failure:
+def _completed(cluster: Cluster, failure: Failure) -> Failure:
     """Add what a guest uses. A transfer whose login is known to fail becomes a failure of that login."""
-    for source in (node for node in facts.responding_nodes if node.name == failure.nodes[0]):
+    for source in (node for node in cluster.responding_nodes if node.name == failure.nodes[0]):
         is_transfer = failure.kind is ObjectKind.STORAGE and not failure.name and len(failure.nodes) == 2
         seen = source.get(NODE_LOGINS) if is_transfer else None
         for login in seen.or_else(()) if seen else ():
-            if (login.status or login.greeting) and login.node in _pve_names(facts, failure.nodes[1:]):
+            if (login.status or login.greeting) and login.node in _pve_names(cluster, failure.nodes[1:]):
                 return replace(failure, kind=ObjectKind.LOGIN, errors=(login.error, *failure.errors))
     if failure.kind in (ObjectKind.VM, ObjectKind.CONTAINER):
-        return replace(failure, uses=(*failure.uses, *_used_by_guest(facts, failure.name)))
+        return replace(failure, uses=(*failure.uses, *_used_by_guest(cluster, failure.name)))
     return failure
 
 
-def _pve_names(facts: Cluster, names: Sequence[str]) -> list[str]:
-    return [node.pve_name for node in facts.nodes if node.name in names]
+def _pve_names(cluster: Cluster, names: Sequence[str]) -> list[str]:
+    return [node.pve_name for node in cluster.nodes if node.name in names]
 
 
-def _used_by_guest(facts: Cluster, vmid: str) -> Iterator[str]:
-    listings = (node[GUEST_CONFIGS].files.or_none for node in facts.responding_nodes if node.has(GUEST_CONFIGS))
+def _used_by_guest(cluster: Cluster, vmid: str) -> Iterator[str]:
+    listings = (node[GUEST_CONFIGS].files.or_none for node in cluster.responding_nodes if node.has(GUEST_CONFIGS))
     files = (file for listing in listings if listing for file in listing.files)
     conf = next((file.conf for file in files if str(file.vmid) == vmid and file.conf), None)
     for _, value in conf.options if conf else ():
@@ -60,16 +60,16 @@ def _used_by_guest(facts: Cluster, vmid: str) -> Iterator[str]:
         yield from _PATH.findall(value.partition(",")[0])
 
 
-def nodes_to_read(facts: Cluster, failures: Sequence[Failure]) -> list[str]:
+def nodes_to_read(cluster: Cluster, failures: Sequence[Failure]) -> list[str]:
     """Return the failing nodes and a few siblings. An overloaded node would delay the report."""
-    names = [node.name for node in facts.responding_nodes if not (node.load and node.load.is_overloaded)]
+    names = [node.name for node in cluster.responding_nodes if not (node.load and node.load.is_overloaded)]
     failing = [name for name in names if any(name in failure.nodes for failure in failures)]
     return [*failing, *[name for name in names if name not in failing][:_MAX_SIBLINGS]]
 
 
-def with_suspect_evidence(facts: Cluster, findings: Sequence[Finding]) -> tuple[Finding, ...]:
-    """Return *findings* with their suspects, each of which is shown once. *facts* need CHANGES."""
-    states, failures = node_states(facts), searched_failures(facts, findings)
+def with_suspect_evidence(cluster: Cluster, findings: Sequence[Finding]) -> tuple[Finding, ...]:
+    """Return *findings* with their suspects, each of which is shown once. The facts need CHANGES."""
+    states, failures = node_states(cluster), searched_failures(cluster, findings)
     result, shown = list(findings), list[Change | Difference]()
     now = max((state.now for state in states.values()), default=0.0)
     for position, failure in failures.items():
@@ -79,30 +79,30 @@ def with_suspect_evidence(facts: Cluster, findings: Sequence[Finding]) -> tuple[
             result[position] = replace(finding, evidence=(line, *finding.evidence), done=steps)
             continue
         alike = {node for other in failures.values() if other.kind is failure.kind for node in other.nodes}
-        quoted = tuple(_target_errors(facts, failure))
+        quoted = tuple(_target_errors(cluster, failure))
         found = suspects(states, replace(failure, errors=(*failure.errors, *quoted)), states.keys() - alike)
         new = [suspect for suspect in found if suspect not in shown]
         shown += new
         lines = (*quoted, *suspect_lines(new, now))
         # The first line of evidence is usually the error. The suspects follow it, so that they are on the first screen.
-        evidence = (*finding.evidence[:1], *lines, *finding.evidence[1:], *_unread(facts, failure))
+        evidence = (*finding.evidence[:1], *lines, *finding.evidence[1:], *_unread(cluster, failure))
         result[position] = replace(finding, evidence=evidence, suspects=lines)
     return tuple(result)
 
 
-def _target_errors(facts: Cluster, failure: Failure) -> Iterator[str]:
-    for node in _nodes(facts, failure.nodes[1:]) if failure.kind is ObjectKind.LOGIN else ():
+def _target_errors(cluster: Cluster, failure: Failure) -> Iterator[str]:
+    for node in _nodes(cluster, failure.nodes[1:]) if failure.kind is ObjectKind.LOGIN else ():
         seen = node.get(SSH_JOURNAL)
         if error := first_specific_error(seen.or_else(()) if seen else ()):
             yield f"journal of sshd on {node.name}: {error}"
 
 
-def _unread(facts: Cluster, failure: Failure) -> Iterator[str]:
-    for node in _nodes(facts, failure.nodes):
+def _unread(cluster: Cluster, failure: Failure) -> Iterator[str]:
+    for node in _nodes(cluster, failure.nodes):
         seen = node.get(CHANGES)
         if seen and seen.problem and seen.problem.kind is not ProblemKind.NOT_READ:
             yield f"the changes on {node.name} are unknown: {seen.problem.message}"
 
 
-def _nodes(facts: Cluster, names: Sequence[str]) -> Iterator[ClusterNode]:
-    return (node for node in facts.responding_nodes if node.name in names)
+def _nodes(cluster: Cluster, names: Sequence[str]) -> Iterator[ClusterNode]:
+    return (node for node in cluster.responding_nodes if node.name in names)

@@ -23,20 +23,20 @@ _TIMEOUT = 5
 """``cluster.changes`` waits longer. A report must not be delayed much by what only adds evidence."""
 
 
-def with_suspects(fleet: Fleet, facts: Cluster, report: Report) -> Report:
+def with_suspects(fleet: Fleet, cluster: Cluster, report: Report) -> Report:
     """Return *report* with the suspects of its failures. Nothing is read or imported if there is no failure."""
     if not any(finding.failure for finding in report.findings):
         return report
     from pvefleet.features.status import suspects as findings
 
-    facts = with_advice_facts(facts)
+    cluster = with_advice_facts(cluster)
     if fleet.replay is None and fleet.offline is None:
-        failures = list(findings.searched_failures(facts, report.findings).values())
-        facts = _with_changes(fleet, facts, failures, findings.nodes_to_read(facts, failures))
-    return replace(report, findings=findings.with_suspect_evidence(facts, report.findings))
+        failures = list(findings.searched_failures(cluster, report.findings).values())
+        cluster = _with_changes(fleet, cluster, failures, findings.nodes_to_read(cluster, failures))
+    return replace(report, findings=findings.with_suspect_evidence(cluster, report.findings))
 
 
-def _with_changes(fleet: Fleet, facts: Cluster, failures: Sequence[Failure], names: Sequence[str]) -> Cluster:
+def _with_changes(fleet: Fleet, cluster: Cluster, failures: Sequence[Failure], names: Sequence[str]) -> Cluster:
     from pvefleet.facts.pve.ssh_journal import SSH_JOURNAL
     from pvefleet.features.changes.sources.section import CHANGES
 
@@ -66,4 +66,4 @@ def _with_changes(fleet: Fleet, facts: Cluster, failures: Sequence[Failure], nam
             node = node.with_value(section, section.parse(own))
         return node
 
-    return replace(facts, nodes=tuple(map(completed, facts.nodes)))
+    return replace(cluster, nodes=tuple(map(completed, cluster.nodes)))

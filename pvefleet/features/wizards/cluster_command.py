@@ -82,10 +82,10 @@ def _check_qdevice_server(
     Return the answers, without the QDevice if it already works, and the preflight report with the server's findings.
     """
     address = qnetd_checks.parse_qnetd_address(answers.qdevice)
-    facts = replace(fleet.facts(), qnetd=query_qnetd(fleet, address))
-    if qnetd_checks.qdevice_works(facts, address=address):
+    cluster = replace(fleet.facts(), qnetd=query_qnetd(fleet, address))
+    if qnetd_checks.qdevice_works(cluster, address=address):
         return replace(answers, qdevice=""), preflight_report
-    found = qnetd_checks.host_findings(facts.qnetd, answers.nodes) if facts.qnetd else ()
+    found = qnetd_checks.host_findings(cluster.qnetd, answers.nodes) if cluster.qnetd else ()
     return answers, replace(preflight_report, findings=sort_by_severity((*preflight_report.findings, *found)))
 
 

@@ -84,17 +84,17 @@ def _stays_down(guest: GuestForecast, replicas: Collection[str]) -> str:
     return f"{guest.sid}: {guest.why}{where}"
 
 
-def guests_to_start(facts: Cluster, answers: HaAnswers) -> tuple[str, ...]:
+def guests_to_start(cluster: Cluster, answers: HaAnswers) -> tuple[str, ...]:
     """Return the stopped guests that HA starts once they are added."""
-    guests = selected_guests(facts, answers.guests) if answers.start else ()
+    guests = selected_guests(cluster, answers.guests) if answers.start else ()
     return tuple(
-        sid_of(guest) for guest in guests if guest.state is not GuestState.RUNNING and not is_managed(facts, guest)
+        sid_of(guest) for guest in guests if guest.state is not GuestState.RUNNING and not is_managed(cluster, guest)
     )
 
 
-def guests_to_move(facts: Cluster, projected: Cluster) -> tuple[str, ...]:
+def guests_to_move(cluster: Cluster, projected: Cluster) -> tuple[str, ...]:
     """Return the guests that HA moves because of the planned rules, each with its estimated target."""
-    before, after = (estimate_placement(state, state.ha).outcomes for state in (facts, projected))
+    before, after = (estimate_placement(state, state.ha).outcomes for state in (cluster, projected))
     return tuple(
         f"{sid} -> {outcome.target}"
         for sid, outcome in after.items()
@@ -102,20 +102,20 @@ def guests_to_move(facts: Cluster, projected: Cluster) -> tuple[str, ...]:
     )
 
 
-def checklist_findings(facts: Cluster, plan: HaPlan, failure_findings: Sequence[Finding]) -> tuple[Finding, ...]:
+def checklist_findings(cluster: Cluster, plan: HaPlan, failure_findings: Sequence[Finding]) -> tuple[Finding, ...]:
     """Return the findings that belong to the checklist, the most severe first."""
     known = frozenset(code for codes in CODES.values() for code in codes)
-    found = (finding for finding in _all(facts, plan, failure_findings) if finding.code in known)
+    found = (finding for finding in _all(cluster, plan, failure_findings) if finding.code in known)
     return sort_by_severity({(finding.code, finding.subject): finding for finding in found}.values())
 
 
-def _all(facts: Cluster, plan: HaPlan, failure_findings: Sequence[Finding]) -> Iterator[Finding]:
+def _all(cluster: Cluster, plan: HaPlan, failure_findings: Sequence[Finding]) -> Iterator[Finding]:
     projected, ha = plan.projected, plan.projected.ha
-    yield from architecture_findings(facts, facts.membership)
-    yield from lrm_findings(facts, ha)
-    yield from conflict_findings(facts.ha, ha)
+    yield from architecture_findings(cluster, cluster.membership)
+    yield from lrm_findings(cluster, ha)
+    yield from conflict_findings(cluster.ha, ha)
     adding = [stage_procedure(stage) for stage in plan.stages if stage.kind is HaStageKind.ADD]
-    of_new_guests = [finding for add in adding for finding in add.findings(facts)]
+    of_new_guests = [finding for add in adding for finding in add.findings(cluster)]
     # The replicas are checked below, with the rules that the wizard adds.
     yield from (finding for finding in of_new_guests if finding.code != HA_NODE_WITHOUT_REPLICA)
     reported = {int(finding.subject) for finding in of_new_guests if finding.code == GUEST_BOUND_TO_ITS_NODE}

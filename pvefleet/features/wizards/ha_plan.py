@@ -54,41 +54,41 @@ class HaPlan:
     projected: Cluster
 
 
-def eligible_guests(facts: Cluster) -> tuple[Guest, ...]:
+def eligible_guests(cluster: Cluster) -> tuple[Guest, ...]:
     """Return the guests that can become HA resources."""
-    return tuple(guest for guest in facts.guests if not guest.is_template)
+    return tuple(guest for guest in cluster.guests if not guest.is_template)
 
 
-def selected_guests(facts: Cluster, text: str) -> tuple[Guest, ...]:
+def selected_guests(cluster: Cluster, text: str) -> tuple[Guest, ...]:
     """Return the guests that match a selector. Raise UsageError for a template, which HA cannot start."""
-    guests = match_guests(facts, parse(text)).guests
+    guests = match_guests(cluster, parse(text)).guests
     templates = [str(guest.vmid) for guest in guests if guest.is_template]
     if templates:
         raise UsageError(f"templates cannot be HA resources: {', '.join(templates)}")
     return guests
 
 
-def is_managed(facts: Cluster, guest: Guest) -> bool:
+def is_managed(cluster: Cluster, guest: Guest) -> bool:
     """Check whether a guest is already an HA resource."""
-    return sid_of(guest) in facts.ha.resources.or_else({})
+    return sid_of(guest) in cluster.ha.resources.or_else({})
 
 
-def supports_rules(facts: Cluster) -> bool:
+def supports_rules(cluster: Cluster) -> bool:
     """Check whether the cluster supports affinity rules. Proxmox VE 8 has only HA groups."""
-    return facts.ha.all_support_rules is not False
+    return cluster.ha.all_support_rules is not False
 
 
-def shutdown_policy(facts: Cluster) -> str:
+def shutdown_policy(cluster: Cluster) -> str:
     """Return the current HA shutdown policy."""
-    files = facts.ha.files
+    files = cluster.ha.files
     return files.options.shutdown_policy if files else POLICIES[0]
 
 
-def plan_ha(facts: Cluster, answers: HaAnswers) -> HaPlan:
+def plan_ha(cluster: Cluster, answers: HaAnswers) -> HaPlan:
     """Return the stages that remain to be run, in order. Raise UsageError or Refused for invalid answers."""
     if answers.shutdown not in ("", *POLICIES):
         raise UsageError(f"shutdown must be one of {', '.join(POLICIES)}, not {answers.shutdown!r}")
-    guests, current = selected_guests(facts, answers.guests), facts.ha
+    guests, current = selected_guests(cluster, answers.guests), cluster.ha
     if not current.resources.is_read:
         raise Refused("the HA resource configuration could not be read")
     new = [guest for guest in guests if sid_of(guest) not in current.resources.value]
@@ -96,35 +96,35 @@ def plan_ha(facts: Cluster, answers: HaAnswers) -> HaPlan:
     for add_stage in planned:
         stage_procedure(add_stage)
     runs = {GuestState.RUNNING: "started"}
-    facts = with_guests(
-        facts, [(guest, "started" if answers.start else runs.get(guest.state, "stopped")) for guest in new]
+    cluster = with_guests(
+        cluster, [(guest, "started" if answers.start else runs.get(guest.state, "stopped")) for guest in new]
     )
     # Resource affinity rules come first, because their guests require all nodes to have the same priority.
     wanted = [(HaStageKind.TOGETHER, text) for text in answers.together]
     wanted += [(HaStageKind.APART, text) for text in answers.apart]
     for kind, selector in wanted:
-        facts, stage = _add_rule(facts, current, kind, selected_guests(facts, selector), "")
+        cluster, stage = _add_rule(cluster, current, kind, selected_guests(cluster, selector), "")
         planned += [stage] if stage else []
     parsed = (_preferred(text, answers.guests) for text in answers.prefer)
-    preferences = [(selected_guests(facts, selector), nodes) for selector, nodes in parsed]
-    facts, stages, restricted = _restricted(facts, current, answers.restrict_to_replicas, preferences)
+    preferences = [(selected_guests(cluster, selector), nodes) for selector, nodes in parsed]
+    cluster, stages, restricted = _restricted(cluster, current, answers.restrict_to_replicas, preferences)
     planned += stages
     for preferring, nodes in preferences:
         # A guest can be in only one node affinity rule, and the strict rule already has its preference.
         if others := [guest for guest in preferring if guest.vmid not in restricted]:
-            facts, stage = _add_rule(facts, current, HaStageKind.PREFER, others, nodes)
+            cluster, stage = _add_rule(cluster, current, HaStageKind.PREFER, others, nodes)
             planned += [stage] if stage else []
-    return HaPlan(tuple(planned), facts)
+    return HaPlan(tuple(planned), cluster)
 
 
-def restrictable(facts: Cluster, answers: HaAnswers) -> str:
+def restrictable(cluster: Cluster, answers: HaAnswers) -> str:
     """Return a selector for the HA resources that the wizard can restrict to the nodes with their replicas."""
-    stages = plan_ha(facts, replace(answers, restrict_to_replicas="@all")).stages
+    stages = plan_ha(cluster, replace(answers, restrict_to_replicas="@all")).stages
     return ",".join(dict(stage.options)["guests"] for stage in stages if stage.kind is HaStageKind.REPLICAS)
 
 
 def _restricted(
-    facts: Cluster, current: HaModel, selector: str, preferences: Sequence[tuple[Sequence[Guest], str]]
+    cluster: Cluster, current: HaModel, selector: str, preferences: Sequence[tuple[Sequence[Guest], str]]
 ) -> tuple[Cluster, list[HaStage], set[int]]:
     """Restrict the selected guests to their replica nodes. Return the new facts, the commands and the guests' IDs.
 
@@ -132,27 +132,29 @@ def _restricted(
     """
     stages: list[HaStage] = []
     restricted: set[int] = set()
-    for guests, nodes in partly_replicated(facts, match_guests(facts, parse(selector)).guests) if selector else ():
+    for guests, nodes in partly_replicated(cluster, match_guests(cluster, parse(selector)).guests) if selector else ():
         preferred = next((text for preferring, text in preferences if any(guest in preferring for guest in guests)), "")
         try:
-            updated, stage = _add_rule(facts, current, HaStageKind.REPLICAS, guests, ranked(facts, nodes, preferred))
+            updated, stage = _add_rule(
+                cluster, current, HaStageKind.REPLICAS, guests, ranked(cluster, nodes, preferred)
+            )
         except Refused:
             # Rules and groups cannot be changed during an upgrade from Proxmox VE 8.
             continue
-        resources = facts.ha.resources.or_else({})
+        resources = cluster.ha.resources.or_else({})
         has_group = any(resources[sid_of(guest)].group for guest in guests)
-        if stage and (has_group or any(conflict_findings(facts.ha, updated.ha))):
+        if stage and (has_group or any(conflict_findings(cluster.ha, updated.ha))):
             continue
-        facts = updated
+        cluster = updated
         stages += [stage] if stage else []
         restricted.update(guest.vmid for guest in guests)
-    return facts, stages, restricted
+    return cluster, stages, restricted
 
 
-def validate_answers(facts: Cluster, answers: HaAnswers) -> None:
+def validate_answers(cluster: Cluster, answers: HaAnswers) -> None:
     """Raise UsageError or Refused if the answers do not fit the cluster, or lead to rules that HA would ignore."""
-    projected = plan_ha(facts, answers).projected
-    for finding in conflict_findings(facts.ha, projected.ha):
+    projected = plan_ha(cluster, answers).projected
+    for finding in conflict_findings(cluster.ha, projected.ha):
         raise UsageError(finding.message, hint=finding.evidence[0])
 
 
@@ -169,38 +171,38 @@ def _add_stage(guests: Sequence[Guest], answers: HaAnswers) -> HaStage:
 
 
 def _add_rule(
-    facts: Cluster, current: HaModel, kind: HaStageKind, guests: Sequence[Guest], nodes: str
+    cluster: Cluster, current: HaModel, kind: HaStageKind, guests: Sequence[Guest], nodes: str
 ) -> tuple[Cluster, HaStage | None]:
     """Return the facts with a new rule or group, and the stage that adds it, which is None if it already exists."""
     together, apart, strict = kind is HaStageKind.TOGETHER, kind is HaStageKind.APART, kind is HaStageKind.REPLICAS
     if (together or apart) and len(guests) == 1:
         message = f"a resource affinity rule needs at least two guests, but only {guests[0].vmid} was given"
         raise UsageError(message, hint="separate the guests with commas")
-    view, named = facts.ha, [str(guest.vmid) for guest in guests][:_MAX_IDS_IN_NAME]
+    view, named = cluster.ha, [str(guest.vmid) for guest in guests][:_MAX_IDS_IN_NAME]
     name = "-".join((kind, *named))
     request = rules_command.parse_rule_options(
         guests=_vmids(guests), prefer=nodes, together=together, apart=apart, strict=strict
     )
-    if supports_rules(facts):
+    if supports_rules(cluster):
         require_rule_support(current, name)
-        settings, known = requested_rule(facts, view, name, request, None), configured_rules(current)
+        settings, known = requested_rule(cluster, view, name, request, None), configured_rules(current)
     elif request.affinity:
         hint = "omit together and apart until every node runs Proxmox VE 9"
         raise Refused("Proxmox VE 8 does not support resource affinity rules", hint=hint)
     else:
         require_group_support(current, name)
-        settings, known = requested_group(facts, request, None), configured_groups(current)
+        settings, known = requested_group(cluster, request, None), configured_groups(current)
     name, exists = _rule_name(name, settings, known)
     if not exists:
         sids = tuple(map(sid_of, guests))
-        facts = with_rule(facts, name, settings) if settings.guests else with_members(facts, name, settings, sids)
+        cluster = with_rule(cluster, name, settings) if settings.guests else with_members(cluster, name, settings, sids)
     options: dict[str, str | None] = {"guests": _vmids(guests), "prefer": nodes}
     if strict:
         options["strict"] = None
     elif not nodes:
         options[kind] = None
     task = _ADD_RULE if settings.guests else _ADD_GROUP
-    return facts, None if exists else _stage(kind, task, name, options)
+    return cluster, None if exists else _stage(kind, task, name, options)
 
 
 def _rule_name(name: str, settings: RuleSettings, known: Mapping[str, RuleSettings]) -> tuple[str, bool]:
@@ -243,8 +245,8 @@ def stage_procedure(stage: HaStage) -> Procedure[Any]:
     )
 
 
-def manual_commands(facts: Cluster, answers: HaAnswers) -> tuple[str, ...]:
+def manual_commands(cluster: Cluster, answers: HaAnswers) -> tuple[str, ...]:
     """Return the native commands that the operator must run, because pvefleet has no command for them."""
-    if answers.shutdown in ("", shutdown_policy(facts)):
+    if answers.shutdown in ("", shutdown_policy(cluster)):
         return ()
-    return (f"On {facts.ha.source_node}: pvesh set /cluster/options --ha shutdown_policy={answers.shutdown}",)
+    return (f"On {cluster.ha.source_node}: pvesh set /cluster/options --ha shutdown_policy={answers.shutdown}",)

@@ -16,28 +16,30 @@ from pvefleet.model.ha.node_selection import placement_constraints
 from pvefleet.model.replicas.jobs import effective_target
 
 
-def replica_nodes(facts: Cluster) -> Mapping[int, frozenset[str]]:
+def replica_nodes(cluster: Cluster) -> Mapping[int, frozenset[str]]:
     """Return the replication targets of each guest that has replicated local disks."""
-    replication = facts.replication
+    replication = cluster.replication
     targets: dict[int, set[str]] = defaultdict(set)
     for job in replication.jobs:
         if not job.remove_job:
             targets[job.guest].add(effective_target(replication, job))
     return {
         guest.vmid: frozenset(targets[guest.vmid])
-        for guest in facts.guests
-        if guest.vmid in targets and not isinstance(needs := needs_of(facts, guest), Doubt) and needs.disks
+        for guest in cluster.guests
+        if guest.vmid in targets and not isinstance(needs := needs_of(cluster, guest), Doubt) and needs.disks
     }
 
 
-def partly_replicated(facts: Cluster, selected: Sequence[Guest]) -> Iterator[tuple[tuple[Guest, ...], frozenset[str]]]:
+def partly_replicated(
+    cluster: Cluster, selected: Sequence[Guest]
+) -> Iterator[tuple[tuple[Guest, ...], frozenset[str]]]:
     """Yield the selected HA resources whose disks are on some nodes but not on all, with those nodes.
 
     Guests that are kept together must share one node affinity rule. They are yielded together, with their common nodes.
     """
-    ha, replicas = facts.ha, replica_nodes(facts)
+    ha, replicas = cluster.ha, replica_nodes(cluster)
     resources, companions = ha.resources.or_else({}), placement_constraints(ha).together_with
-    managed = {sid_of(guest): guest for guest in facts.guests if sid_of(guest) in resources}
+    managed = {sid_of(guest): guest for guest in cluster.guests if sid_of(guest) in resources}
     handled: set[str] = set()
     for guest in selected:
         sid = sid_of(guest)
@@ -52,11 +54,11 @@ def partly_replicated(facts: Cluster, selected: Sequence[Guest]) -> Iterator[tup
             yield guests, nodes
 
 
-def ranked(facts: Cluster, nodes: Collection[str], preferred: str) -> str:
+def ranked(cluster: Cluster, nodes: Collection[str], preferred: str) -> str:
     """Return *nodes* as a value of ``--prefer``, in the order of the *preferred* value. Unranked nodes come last."""
-    remaining = set(resolve_node_names(facts, list(nodes)))
+    remaining = set(resolve_node_names(cluster, list(nodes)))
     ranks = []
     for names in rules_command.parse_rule_options(prefer=preferred).prefer:
-        ranks.append(remaining.intersection(resolve_node_names(facts, names)))
+        ranks.append(remaining.intersection(resolve_node_names(cluster, names)))
         remaining -= ranks[-1]
     return ",".join("/".join(sorted(rank)) for rank in (*ranks, remaining) if rank)

@@ -14,32 +14,32 @@ from pvefleet.model.guests.guest import Guest
 from pvefleet.model.ha.state import HaModel
 
 
-def with_guests(facts: Cluster, guests: Iterable[tuple[Guest, str]]) -> Cluster:
+def with_guests(cluster: Cluster, guests: Iterable[tuple[Guest, str]]) -> Cluster:
     """Return the facts with *guests* added as HA resources, each with its requested state."""
-    view = facts.ha
+    view = cluster.ha
     new = {
         sid_of(guest): HaResource(sid_of(guest), sid_of(guest)[:2], guest.vmid, state, None, None, None, None, "")
         for guest, state in guests
     }
     return _with_ha_config(
-        facts, replace(view, resources=view.resources.with_value({**view.resources.or_else({}), **new}))
+        cluster, replace(view, resources=view.resources.with_value({**view.resources.or_else({}), **new}))
     )
 
 
-def with_rule(facts: Cluster, name: str, settings: RuleSettings) -> Cluster:
+def with_rule(cluster: Cluster, name: str, settings: RuleSettings) -> Cluster:
     """Return the facts with one more rule."""
-    return _with_ha_config(facts, with_rules(facts, facts.ha, {name: settings}))
+    return _with_ha_config(cluster, with_rules(cluster, cluster.ha, {name: settings}))
 
 
-def with_members(facts: Cluster, name: str, settings: RuleSettings, sids: tuple[str, ...]) -> Cluster:
+def with_members(cluster: Cluster, name: str, settings: RuleSettings, sids: tuple[str, ...]) -> Cluster:
     """Return the facts with one more group, which contains the resources *sids*."""
-    return _with_ha_config(facts, with_group(facts, facts.ha, name, settings, dict.fromkeys(sids, name)))
+    return _with_ha_config(cluster, with_group(cluster, cluster.ha, name, settings, dict.fromkeys(sids, name)))
 
 
-def _with_ha_config(facts: Cluster, view: HaModel) -> Cluster:
+def _with_ha_config(cluster: Cluster, view: HaModel) -> Cluster:
     """Return the facts with the HA configuration on every node replaced by that of *view*."""
     nodes = []
-    for node in facts.nodes:
+    for node in cluster.nodes:
         files = node[HA].files.or_none
         if node.has(HA) and files:
             files = replace(
@@ -50,4 +50,4 @@ def _with_ha_config(facts: Cluster, view: HaModel) -> Cluster:
             )
             node = node.with_value(HA, replace(node[HA], files=node[HA].files.with_value(files)))
         nodes.append(node)
-    return replace(facts, nodes=tuple(nodes))
+    return replace(cluster, nodes=tuple(nodes))

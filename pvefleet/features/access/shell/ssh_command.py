@@ -115,15 +115,15 @@ def open_console(fleet: Fleet, selector: str) -> NoReturn:
             "guest.console needs a terminal",
             hint=native_step("over SSH, use", f"ssh -t HOST {PROGRAM} guest.console {shlex.quote(selector)}", node=""),
         )
-    facts = fleet.facts(GUESTS, GUEST_CONFIGS)
-    if not facts.responding_nodes and (error := facts.nodes[0].error):
+    cluster = fleet.facts(GUESTS, GUEST_CONFIGS)
+    if not cluster.responding_nodes and (error := cluster.nodes[0].error):
         raise error
-    guest = select_single_guest(facts, selector)
+    guest = select_single_guest(cluster, selector)
     entry = next((entry for entry in fleet.entries if entry.name == guest.node), None)
     if entry is None:
         message = f"guest {guest.vmid} is on {guest.node}, which is not among the nodes in use"
         raise Refused(message, hint=f"run the command on {guest.node}, or add that node to hosts.toml")
-    if error := next((node.error for node in facts.nodes if node.name == guest.node), None):
+    if error := next((node.error for node in cluster.nodes if node.name == guest.node), None):
         raise error
     console = console_of(guest)
     run_interactively(fleet, entry, console.argv, console.note)

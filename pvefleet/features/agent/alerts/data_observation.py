@@ -74,20 +74,20 @@ class DataObservation:
     given_up: Mapping[int, float] = field(default_factory=dict)
 
 
-def observe_data(facts: Cluster, findings: Iterable[Finding], runs: Iterable[KnownRun]) -> DataObservation:
+def observe_data(cluster: Cluster, findings: Iterable[Finding], runs: Iterable[KnownRun]) -> DataObservation:
     """Return the observation for a check with these *findings*. Only *runs* show what the operator has given up."""
-    facts = with_advice_facts(facts)
-    view = facts.replication
+    cluster = with_advice_facts(cluster)
+    view = cluster.replication
     endangered = {
         (finding.code, finding.subject): frozenset(
-            place for place in _places(facts, finding) if not _is_migrating(view, place[0])
+            place for place in _places(cluster, finding) if not _is_migrating(view, place[0])
         )
         for finding in findings
     }
     return DataObservation(
         clock=view.clock,
         endangered={key: places for key, places in endangered.items() if places},
-        volumes=dict(_volumes(facts, view)),
+        volumes=dict(_volumes(cluster, view)),
         listed=frozenset(name for name, owner in view.owners.items() if owner.replication_snapshots is not None),
         owners={vmid: view.node_of(vmid) for vmid in view.guests.or_else(())},
         job_targets={job.id: effective_target(view, job) for job in view.jobs},
@@ -96,12 +96,12 @@ def observe_data(facts: Cluster, findings: Iterable[Finding], runs: Iterable[Kno
     )
 
 
-def _places(facts: Cluster, finding: Finding) -> list[Place]:
-    view = facts.replication
+def _places(cluster: Cluster, finding: Finding) -> list[Place]:
+    view = cluster.replication
     if finding.code == POWER_ON_OVERWRITES_DATA:
         return [(int(vmid), finding.subject) for vmid in finding.affected]
     if finding.code == UNREPLICATED_DATA:
-        return [(vmid, node) for vmid, node in unsalvaged_findings(facts) if str(vmid) == finding.subject]
+        return [(vmid, node) for vmid, node in unsalvaged_findings(cluster) if str(vmid) == finding.subject]
     job = view.jobs_by_id.get(finding.subject)
     if job is None:
         return []
@@ -117,8 +117,8 @@ def _is_migrating(view: ReplicationView, vmid: int) -> bool:
     return conf is not None and conf.get("lock") == "migrate"
 
 
-def _volumes(facts: Cluster, view: ReplicationView) -> Iterator[tuple[Place, Volumes]]:
-    unsynced = set(unsynced_replicas(facts))
+def _volumes(cluster: Cluster, view: ReplicationView) -> Iterator[tuple[Place, Volumes]]:
+    unsynced = set(unsynced_replicas(cluster))
     for node, member in view.owners.items():
         attached, renamed = defaultdict[int, list[tuple[int, ...]]](list), defaultdict[int, list[int]](list)
         for dataset, snapshots in (member.replication_snapshots or {}).items():
@@ -133,7 +133,7 @@ def _volumes(facts: Cluster, view: ReplicationView) -> Iterator[tuple[Place, Vol
             state = owner.states.get((vmid, node)) if owner and owner.states else None
             own_data = None
             if owner and (vmid, node) in unsynced:
-                own_data = target_only_data(facts, job.id if job else f"{vmid}-0", source=owner.name, target=node)
+                own_data = target_only_data(cluster, job.id if job else f"{vmid}-0", source=owner.name, target=node)
             volumes = Volumes(
                 attached=tuple(attached[vmid]),
                 renamed=tuple(renamed[vmid]),

@@ -26,10 +26,10 @@ class AnnouncementCopy:
     announcement: Announcement
 
 
-def expected_now(facts: Cluster, copies: Sequence[AnnouncementCopy]) -> Iterator[Announced]:
+def expected_now(cluster: Cluster, copies: Sequence[AnnouncementCopy]) -> Iterator[Announced]:
     """Yield the expectations that are in effect."""
     for copy in _newest(copies).values():
-        alive = _is_alive(facts, copy)
+        alive = _is_alive(cluster, copy)
         for announced in copy.announcement.expected:
             if copy.age < announced.seconds and (alive or announced.outlive_run):
                 yield announced
@@ -46,7 +46,7 @@ def is_expected(located: Located, expected: Sequence[Announced]) -> bool:
 
 
 def with_run_liveness(
-    facts: Cluster, findings: Sequence[Finding], copies: Sequence[AnnouncementCopy]
+    cluster: Cluster, findings: Sequence[Finding], copies: Sequence[AnnouncementCopy]
 ) -> Iterator[Finding]:
     """Yield *findings*, corrected by the announcements, which show much sooner than a journal whether a run lives."""
     newest = _newest(copies)
@@ -54,9 +54,9 @@ def with_run_liveness(
         copy = newest.get(finding.subject) if finding.code in (RUN_IN_PROGRESS, RUN_UNFINISHED) else None
         if copy is None:
             yield finding
-        elif _is_alive(facts, copy):
+        elif _is_alive(cluster, copy):
             continue
-        elif finding.code == RUN_UNFINISHED or not (held := _leases(facts, copy.run)):
+        elif finding.code == RUN_UNFINISHED or not (held := _leases(cluster, copy.run)):
             yield finding
         elif min(lease.idle_seconds for lease in held) > MAX_SILENCE:
             description = f"{held[0].procedure or 'a run'} by {held[0].owner}"
@@ -71,13 +71,13 @@ def _newest(copies: Sequence[AnnouncementCopy]) -> dict[str, AnnouncementCopy]:
     return {copy.run: copy for copy in ordered}
 
 
-def _is_alive(facts: Cluster, copy: AnnouncementCopy) -> bool:
-    held = _leases(facts, copy.run)
+def _is_alive(cluster: Cluster, copy: AnnouncementCopy) -> bool:
+    held = _leases(cluster, copy.run)
     if not held or max(held, key=lambda lease: lease.at).state != TAKEN:
         return False
     return copy.age <= MAX_SILENCE or any(lease.has_running_command for lease in held)
 
 
-def _leases(facts: Cluster, run: str) -> list[HeldRun]:
-    held = (node[RUNS].or_none for node in facts.responding_nodes if node.has(RUNS))
+def _leases(cluster: Cluster, run: str) -> list[HeldRun]:
+    held = (node[RUNS].or_none for node in cluster.responding_nodes if node.has(RUNS))
     return [lease for lease in held if lease is not None and lease.run == run]

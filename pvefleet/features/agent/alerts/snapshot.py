@@ -76,7 +76,7 @@ class Snapshot:
 
 
 def take_snapshot(
-    facts: Cluster,
+    cluster: Cluster,
     report: CheckReport,
     *,
     observer: str,
@@ -90,16 +90,16 @@ def take_snapshot(
 
     *runs* are needed only while endangered data is watched.
     """
-    locate = _Locator(facts)
-    checked = with_run_liveness(facts, report.findings, announcements)
+    locate = _Locator(cluster)
+    checked = with_run_liveness(cluster, report.findings, announcements)
     open_ = [locate(finding) for finding in checked if finding.severity is not Severity.INFO]
-    has_open_run = any(node[RUNS].or_none for node in facts.responding_nodes)
+    has_open_run = any(node[RUNS].or_none for node in cluster.responding_nodes)
     open_ += map(locate, (*raised, *stopped_runbook_findings(runbooks, has_open_run=has_open_run)))
     waived = [locate(waived.finding) for waived in report.waived]
-    expected = tuple(expected_now(facts, announcements))
+    expected = tuple(expected_now(cluster, announcements))
     unexpected = {located.key for located in open_ if not is_expected(located, expected)}
-    machines = [node.machine.value for node in facts.responding_nodes if node.machine.or_none]
-    quorate = any(part.quorate for part in facts.membership.partitions)
+    machines = [node.machine.value for node in cluster.responding_nodes if node.machine.or_none]
+    quorate = any(part.quorate for part in cluster.membership.partitions)
     return Snapshot(
         cluster=report.cluster,
         observer=observer,
@@ -107,45 +107,45 @@ def take_snapshot(
         uptimes={machine.boot_id: machine.uptime for machine in machines},
         findings=(*open_, *waived),
         silenced=frozenset(located.key for located in (*open_, *waived)) - unexpected,
-        nodes=frozenset(node.name for node in facts.nodes),
-        responding=frozenset(node.name for node in facts.responding_nodes),
-        gaps=_gaps(facts),
+        nodes=frozenset(node.name for node in cluster.nodes),
+        responding=frozenset(node.name for node in cluster.responding_nodes),
+        gaps=_gaps(cluster),
         is_quorate=quorate,
-        is_booting=not quorate and any(node.name == observer and _has_just_booted(node) for node in facts.nodes),
+        is_booting=not quorate and any(node.name == observer and _has_just_booted(node) for node in cluster.nodes),
         has_open_run=has_open_run,
-        data=observe_data(facts, (located.finding for located in (*open_, *waived)), runs),
+        data=observe_data(cluster, (located.finding for located in (*open_, *waived)), runs),
     )
 
 
-def side_of(facts: Cluster, observer: str) -> tuple[str, ...]:
+def side_of(cluster: Cluster, observer: str) -> tuple[str, ...]:
     """Return the responding nodes that share their alerts with *observer*: those of its corosync partition.
 
     A node that is in no partition, or that is alone because it has just booted, belongs to the main partition.
     """
-    booting = {node.name for node in facts.responding_nodes if _has_just_booted(node)}
+    booting = {node.name for node in cluster.responding_nodes if _has_just_booted(node)}
     minorities = [
         part.viewers
-        for part in facts.membership.partitions[1:]
+        for part in cluster.membership.partitions[1:]
         if not part.quorate and not (len(part.members) == 1 and booting.issuperset(part.viewers))
     ]
     apart = {name for viewers in minorities for name in viewers}
-    main = tuple(node.name for node in facts.responding_nodes if node.name not in apart)
+    main = tuple(node.name for node in cluster.responding_nodes if node.name not in apart)
     return next((viewers for viewers in minorities if observer in viewers), main)
 
 
-def is_cluster_readable(facts: Cluster, observer: str) -> bool:
+def is_cluster_readable(cluster: Cluster, observer: str) -> bool:
     """Check that *observer* is on the quorate side and has read most of its members. A heartbeat requires this."""
-    main = facts.membership.main
+    main = cluster.membership.main
     if main is None:
-        return len(facts.nodes) == 1 and in_no_cluster(facts.nodes[0])
-    return main.quorate and main.viewers[0] in side_of(facts, observer) and 2 * len(main.viewers) > len(main.members)
+        return len(cluster.nodes) == 1 and in_no_cluster(cluster.nodes[0])
+    return main.quorate and main.viewers[0] in side_of(cluster, observer) and 2 * len(main.viewers) > len(main.members)
 
 
 def _has_just_booted(node: ClusterNode) -> bool:
     return node.machine.is_read and node.machine.value.uptime < _BOOT_SECONDS
 
 
-def _gaps(facts: Cluster) -> dict[str, frozenset[Gap]]:
+def _gaps(cluster: Cluster) -> dict[str, frozenset[Gap]]:
     checks = [check for check in all_checks() if check.area]
 
     def gaps_of(area: str, node: ClusterNode) -> Iterator[Gap]:
@@ -156,7 +156,7 @@ def _gaps(facts: Cluster) -> dict[str, frozenset[Gap]]:
                 yield Gap(node.name, seen.source, seen.kind in (ProblemKind.TIMED_OUT, ProblemKind.SKIPPED))
 
     return {
-        area: frozenset(gap for node in facts.responding_nodes for gap in gaps_of(area, node))
+        area: frozenset(gap for node in cluster.responding_nodes for gap in gaps_of(area, node))
         for area in {*AREAS, *(check.area for check in checks)}
     }
 
@@ -164,10 +164,10 @@ def _gaps(facts: Cluster) -> dict[str, frozenset[Gap]]:
 class _Locator:
     """Finds the nodes of a finding by looking up its subject among the cluster's nodes, links, guests and jobs."""
 
-    def __init__(self, facts: Cluster) -> None:
-        members = facts.membership
-        view = facts.replication
-        names = [node.name for node in facts.nodes]
+    def __init__(self, cluster: Cluster) -> None:
+        members = cluster.membership
+        view = cluster.replication
+        names = [node.name for node in cluster.nodes]
         self._by_subject: dict[str, set[str]] = {}
         for vmid in view.guests.or_else(()):
             self._by_subject |= {f"{prefix}{vmid}": {view.node_of(vmid) or ""} for prefix in ("", "vm:", "ct:")}
@@ -180,16 +180,16 @@ class _Locator:
         inside = {members.name_of(nodeid) for nodeid in members.main.members} if members.main else set()
         self._outside = set(names) - inside
         self._by_code: dict[tuple[str, str], set[str]] = {
-            (OSD_DOWN, str(osd)): {host} for osd, host in osd_hosts(facts).items() if host in names
+            (OSD_DOWN, str(osd)): {host} for osd, host in osd_hosts(cluster).items() if host in names
         }
-        for node in facts.responding_nodes:
+        for node in cluster.responding_nodes:
             for storage in node.storage_states.or_else(()):
                 if storage.status == "inactive":
                     self._by_code.setdefault((STORAGE_NOT_ONLINE, storage.name), set()).add(node.name)
-        for name, mounts in hung_storages(facts).items():
+        for name, mounts in hung_storages(cluster).items():
             for code in (STORAGE_NOT_ONLINE, GUESTS_ON_HUNG_STORAGE):
                 self._by_code.setdefault((code, name), set()).update(mounts)
-        self._by_code |= {(STORAGE_MAY_HANG, name): set(nodes) for name, nodes in suspected_storages(facts).items()}
+        self._by_code |= {(STORAGE_MAY_HANG, name): set(nodes) for name, nodes in suspected_storages(cluster).items()}
 
     def __call__(self, finding: Finding) -> Located:
         if finding.code in (QUORUM_LOST, CLUSTER_PARTITIONED):

@@ -82,11 +82,11 @@ class EmergencyRequest(RepeatedChange):
 
     def run(self, fleet: Fleet, options: ChangeOptions) -> PlanReport | RunReport:
         contacts = Contacts(fleet, self.procedure.reads)
-        facts = contacts.facts(is_urgent=bool(options.confirm) and not options.plan)
-        if not facts.responding_nodes:
-            raise next(node.error for node in facts.nodes if node.error)
+        cluster = contacts.facts(is_urgent=bool(options.confirm) and not options.plan)
+        if not cluster.responding_nodes:
+            raise next(node.error for node in cluster.nodes if node.error)
         # No finding needs to be accepted, so an --accept from a script for the regular shutdown is ignored.
-        planned = plan_emergency(self.procedure, facts)
+        planned = plan_emergency(self.procedure, cluster)
         report = planned.report
         if options.plan:
             arguments = (token for token in sys.argv[1:] if token not in ("--plan", "--dry-run"))

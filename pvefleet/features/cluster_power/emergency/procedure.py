@@ -124,12 +124,12 @@ class EmergencyShutdown(Procedure[Premise]):
     def confirmation(self, premise: Premise | None) -> Confirmation:
         return Confirmation(premise.cluster if premise else "")
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        leases = [lease for node in facts.responding_nodes if (lease := node[RUNS].or_none)]
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        leases = [lease for node in cluster.responding_nodes if (lease := node[RUNS].or_none)]
         for lease in {lease.run: lease for lease in leases if lease.procedure != self.name}.values():
             command = f" ({lease.procedure})" if lease.procedure else ""
             yield EMERGENCY_OVERRIDES_RUN.finding(lease.run, f"run {lease.run}{command} of {lease.owner} is overridden")
-        for node in facts.nodes:
+        for node in cluster.nodes:
             if not node.responded:
                 message = f"{node.name} is left out unless it responds before the power-off"
                 yield EMERGENCY_NODE_LEFT_OUT.finding(node.name, message, [node.error.message] if node.error else [])
@@ -144,39 +144,39 @@ class EmergencyShutdown(Procedure[Premise]):
                     node.name, f"tasks on {node.name} are interrupted: {listed(busy)}"
                 )
         if self.auto_start:
-            yield from shutdown_marker.auto_start_findings(facts)
+            yield from shutdown_marker.auto_start_findings(cluster)
 
-    def premise(self, facts: Cluster) -> Premise:
-        boots = {node.name: node.machine.value.boot_id for node in facts.responding_nodes if node.machine.or_none}
-        if not facts.responding_nodes:
+    def premise(self, cluster: Cluster) -> Premise:
+        boots = {node.name: node.machine.value.boot_id for node in cluster.responding_nodes if node.machine.or_none}
+        if not cluster.responding_nodes:
             raise Refused("no node is reachable")
-        versions = [node.version.value.version for node in facts.responding_nodes if node.version.or_none]
+        versions = [node.version.value.version for node in cluster.responding_nodes if node.version.or_none]
         return Premise(
-            cluster=facts.cluster,
+            cluster=cluster.name,
             hostnames={
-                **{peer.name: peer.name for peer in facts.membership.peers if not peer.listed},
-                **facts.names.cluster_names,
+                **{peer.name: peer.name for peer in cluster.membership.peers if not peer.listed},
+                **cluster.names.cluster_names,
             },
             boots=boots,
-            authkey=facts.fingerprint.authkey,
+            authkey=cluster.fingerprint.authkey,
             supports_disarm=not any(map(lacks_disarm_command, versions)),
-            ceph_nodes=tuple(name for name in boots if _runs_ceph(facts, name)),
-            providers=_running_providers(facts),
+            ceph_nodes=tuple(name for name in boots if _runs_ceph(cluster, name)),
+            providers=_running_providers(cluster),
         )
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
-        processes = [node.guest_processes.or_none for node in facts.responding_nodes if node.has(GUESTS)]
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
+        processes = [node.guest_processes.or_none for node in cluster.responding_nodes if node.has(GUESTS)]
         vmids = sorted(vmid for found in processes if found for vmid in found.running)
         others = [name for name in premise.hostnames if name not in premise.boots]
         also = f"; also {listed(others)}, if another node can connect" if others else ""
-        reset = [node.name for node in facts.responding_nodes if _will_be_reset(node)]
+        reset = [node.name for node in cluster.responding_nodes if _will_be_reset(node)]
         sooner = f" (on {listed(reset)}: before the watchdog expires)" if reset else ""
         force_at = Timetable(0, self.deadline).force_guests
         return (
             *((f"shut down until cluster.start: {count(len(vmids), 'guest')} ({listed(vmids)})",) if vmids else ()),
             f"guests that are still running after about {force_at:.0f} s{sooner} are forced off and may lose data",
             *impact_line("shut down last, as providers of a storage or the QDevice", premise.providers),
-            *_describe_limits(_running_guests(facts, premise.providers), force_at),
+            *_describe_limits(_running_guests(cluster, premise.providers), force_at),
             f"powered off: {listed(tuple(premise.boots))}{also}",
             "this cannot be canceled: the nodes continue without this command",
         )
@@ -260,9 +260,9 @@ class EmergencyShutdown(Procedure[Premise]):
         )
 
 
-def plan_emergency(procedure: EmergencyShutdown, facts: Cluster) -> planning.Planned:
+def plan_emergency(procedure: EmergencyShutdown, cluster: Cluster) -> planning.Planned:
     """Return the plan, which only a wrong identity refuses. A member that hosts.toml does not list is not one."""
-    planned = planning.plan(procedure, without_unjoined_nodes(facts), ())
+    planned = planning.plan(procedure, without_unjoined_nodes(cluster), ())
     report = planned.report
     wrong = [finding for finding in report.findings if finding.code in (HOSTNAME_MISMATCH, NODE_OF_ANOTHER_CLUSTER)]
     if wrong:
@@ -276,16 +276,16 @@ def plan_emergency(procedure: EmergencyShutdown, facts: Cluster) -> planning.Pla
     return replace(planned, report=report)
 
 
-def _running_providers(facts: Cluster) -> tuple[ClusterGuest, ...]:
-    running = (guest for guest in facts.guests if guest.state is GuestState.RUNNING)
-    guests = with_provider_levels(facts, [ClusterGuest(guest.vmid, guest.type, guest.node) for guest in running])
+def _running_providers(cluster: Cluster) -> tuple[ClusterGuest, ...]:
+    running = (guest for guest in cluster.guests if guest.state is GuestState.RUNNING)
+    guests = with_provider_levels(cluster, [ClusterGuest(guest.vmid, guest.type, guest.node) for guest in running])
     return tuple(guest for guest in guests if guest.provider_level)
 
 
-def _running_guests(facts: Cluster, providers: Sequence[ClusterGuest]) -> list[GuestRecord]:
+def _running_guests(cluster: Cluster, providers: Sequence[ClusterGuest]) -> list[GuestRecord]:
     levels = {guest.vmid: guest.provider_level for guest in providers}
     guests = []
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         processes = node.guest_processes.or_none
         for guest in node[GUEST_MARKS].guests.or_else(()):
             if processes and guest.vmid in processes.running:
@@ -314,9 +314,9 @@ def _off_title(node: str, premise: Premise) -> str:
     return f"power off {node}"
 
 
-def _runs_ceph(facts: Cluster, name: str) -> bool:
-    node = facts.node(name)
-    return bool(node[CEPH].daemons.or_none) and ceph_health.runs_ceph_daemons(facts, name)
+def _runs_ceph(cluster: Cluster, name: str) -> bool:
+    node = cluster.node(name)
+    return bool(node[CEPH].daemons.or_none) and ceph_health.runs_ceph_daemons(cluster, name)
 
 
 def _will_be_reset(node: ClusterNode) -> bool:
@@ -324,19 +324,19 @@ def _will_be_reset(node: ClusterNode) -> bool:
     return bool(watchdog and watchdog.armed) and not (node.pmxcfs.or_none and node.pmxcfs.value.writable)
 
 
-def _have_been_off(facts: Cluster, *, boots: Mapping[str, str]) -> Verdict:
+def _have_been_off(cluster: Cluster, *, boots: Mapping[str, str]) -> Verdict:
     """Check that these nodes are off or have rebooted. The regular shutdown's checks take too long to import."""
-    for node in (node for node in facts.nodes if node.name in boots):
+    for node in (node for node in cluster.nodes if node.name in boots):
         if node.responded and (not node.machine.is_read or node.machine.value.boot_id == boots[node.name]):
             return unmet(f"{node.name} is still reachable")
-        if not node.responded and facts.membership.seen_by(node.name):
+        if not node.responded and cluster.membership.seen_by(node.name):
             return unmet(f"{node.name} is unreachable but still in the corosync membership")
     return MET
 
 
-def _is_ha_irrelevant(facts: Cluster, *, boots: Mapping[str, str]) -> Verdict:
+def _is_ha_irrelevant(cluster: Cluster, *, boots: Mapping[str, str]) -> Verdict:
     """Check that HA is not in use, or that the nodes have been powered off."""
-    if _have_been_off(facts, boots=boots).met:
+    if _have_been_off(cluster, boots=boots).met:
         return MET
-    is_used = facts.ha.has_resources or cluster_health.armed_nodes(facts)
+    is_used = cluster.ha.has_resources or cluster_health.armed_nodes(cluster)
     return unmet("HA is in use") if is_used else MET

@@ -69,25 +69,25 @@ def hold_expected_votes(fleet: Fleet, request: HoldExpectedVotes, options: Chang
 
 def _hold_loop(fleet: Fleet, procedure: SetExpectedVotes, options: ChangeOptions, first: Any) -> Iterator[Any]:
     yield first
-    facts = fleet.facts(EVIDENCE)
-    names = expected.online_nodes(facts)
-    offline_since = {name: departure.left_membership_at(facts, name) for name in expected.offline_nodes(facts)}
+    cluster = fleet.facts(EVIDENCE)
+    names = expected.online_nodes(cluster)
+    offline_since = {name: departure.left_membership_at(cluster, name) for name in expected.offline_nodes(cluster)}
     survivors = restrict_to_polled_nodes(
-        fleet, replace(facts, nodes=tuple(node for node in facts.nodes if node.name in names))
+        fleet, replace(cluster, nodes=tuple(node for node in cluster.nodes if node.name in names))
     )
     present_note(f"holding expected votes at {procedure.votes} on {', '.join(names)}; press Ctrl-C to stop")
     refusals = 0
     while True:
         fleet.environment.pause(_POLL_INTERVAL)
-        facts = survivors.facts(EVIDENCE)
-        if rejoined := [name for name in expected.online_nodes(facts) if name not in names]:
+        cluster = survivors.facts(EVIDENCE)
+        if rejoined := [name for name in expected.online_nodes(cluster) if name not in names]:
             present_note(f"stopped holding expected votes: {', '.join(rejoined)} rejoined the cluster")
             return
-        if not expected.were_expected_votes_reset(facts, votes=procedure.votes):
+        if not expected.were_expected_votes_reset(cluster, votes=procedure.votes):
             refusals = 0
             continue
         for name, departure_time in offline_since.items():
-            verdict = departure.is_still_offline(facts, lost=name, since=departure_time or 0)
+            verdict = departure.is_still_offline(cluster, lost=name, since=departure_time or 0)
             if not verdict.met:
                 hint = pvefleet_step("check the cluster before you continue", TaskCall("cluster.status"))
                 raise Refused(f"stopped holding expected votes: {verdict.why}", hint=hint)

@@ -105,26 +105,26 @@ class SetExpectedVotes(Procedure[Premise]):
         """Return the statement that the nodes are off, or the number of votes if their BMCs confirm it."""
         return Confirmation(self.special_hosts.off_confirmation or f"expected {self.votes}")
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield a finding for each doubt about an offline node, and for a number that corosync would reject."""
-        yield from expected.expected_votes_findings(facts, self.votes)
+        yield from expected.expected_votes_findings(cluster, self.votes)
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         """Return what is at risk if one of the offline nodes is still running."""
         if not premise.absent:
             return ()
         offline = listed(premise.absent)
-        guests = sorted(vmid for node in premise.absent for vmid in facts.reported_on(node))
+        guests = sorted(vmid for node in premise.absent for vmid in cluster.reported_on(node))
         lines = []
         if guests:
             lines.append(f"guests of {offline} that could run twice: {listed(guests)}")
         return (*lines, f"worst case: split brain and data loss if any of these nodes still runs: {offline}")
 
-    def premise(self, facts: Cluster) -> Premise:
-        status, timers = expected.main_quorum_status(facts), cluster_timers(facts)
+    def premise(self, cluster: Cluster) -> Premise:
+        status, timers = expected.main_quorum_status(cluster), cluster_timers(cluster)
         if status is None or timers is None:
             raise Refused("could not read the corosync membership on any node")
-        present, absent = expected.online_nodes(facts), expected.offline_nodes(facts)
+        present, absent = expected.online_nodes(cluster), expected.offline_nodes(cluster)
         idle_qdevice = expected.qdevice_raises_expected_votes(status, self.votes)
         return Premise(present, absent, status.expected_votes, status.quorate, timers.rejoin, idle_qdevice)
 
@@ -229,14 +229,14 @@ class RestoreExpectedVotes(Procedure[RestorePremise]):
     def nothing_to_do_reason(self) -> str:
         return "expected votes already equal the total of all nodes"
 
-    def premise(self, facts: Cluster) -> RestorePremise:
-        configured, timers = expected.configured_votes(facts), cluster_timers(facts)
+    def premise(self, cluster: Cluster) -> RestorePremise:
+        configured, timers = expected.configured_votes(cluster), cluster_timers(cluster)
         if configured is None or timers is None:
             raise Refused("could not read the configured votes from corosync.conf on any node")
-        if not expected.online_nodes(facts):
+        if not expected.online_nodes(cluster):
             hint = pvefleet_step("check the nodes", TaskCall("cluster.status"))
             raise Refused("could not read the corosync membership on any node", hint=hint)
-        return RestorePremise(expected.online_nodes(facts), configured, timers.rejoin)
+        return RestorePremise(expected.online_nodes(cluster), configured, timers.rejoin)
 
     def lanes(self, premise: RestorePremise) -> Iterator[Lane]:
         yield Lane((restore_step(premise.present[0], premise.configured, premise.present, premise.within),))

@@ -41,8 +41,8 @@ class CheckOutcome:
     unread: tuple[Seen[Any], ...] = ()
 
 
-def boot_checks(facts: Cluster, node: ClusterNode) -> Mapping[str, CheckOutcome]:
-    """Return the outcome of each check by its name. *facts* must hold :data:`READS`."""
+def boot_checks(cluster: Cluster, node: ClusterNode) -> Mapping[str, CheckOutcome]:
+    """Return the outcome of each check by its name. The facts must hold :data:`READS`."""
     boot, files, name = node[NEXT_BOOT], node[BOOT_FILES], node.name
     config, interfaces, nics = node[NETWORK].files, node[NETWORK].interfaces, node[BOOT_NICS]
     kernel = kernel_of(node) or ""
@@ -56,7 +56,7 @@ def boot_checks(facts: Cluster, node: ClusterNode) -> Mapping[str, CheckOutcome]
         ),
         "fstab": _check(lambda entries: system.fstab_findings(name, entries), node[FSTAB]),
         "units": _check(lambda cycles: system.cycle_findings(name, cycles), node[ORDERING_CYCLES]),
-        "network": _check(lambda *values: _network_findings(facts, node, *values), config, interfaces, nics),
+        "network": _check(lambda *values: _network_findings(cluster, node, *values), config, interfaces, nics),
         "nic-names": _check(
             lambda *values: network.pinning_findings(name, *values[:2]) if _changes_kernel(node) else (),
             *(config, nics, boot),
@@ -92,9 +92,9 @@ def _check(find: Callable[..., Iterable[Finding]], *sources: Seen[Any]) -> Check
 
 
 def _network_findings(
-    facts: Cluster, node: ClusterNode, files: NetworkFiles, interfaces: tuple[Interface, ...], nics: BootNics
+    cluster: Cluster, node: ClusterNode, files: NetworkFiles, interfaces: tuple[Interface, ...], nics: BootNics
 ) -> Iterator[Finding]:
-    peer, hostname = facts.membership.by_name(node.name), node[BOOT_HOSTNAME].or_none
+    peer, hostname = cluster.membership.by_name(node.name), node[BOOT_HOSTNAME].or_none
     essential = [address for _, address in peer.addresses] if peer else []
     essential += system.usable_addresses(hostname.in_hosts) if hostname else []
     yield from network.port_findings(node.name, files, interfaces, nics, kernel=kernel_of(node) or "")

@@ -77,31 +77,31 @@ class BootCheckReport(ClusterReport):
 _RESULTS = {Severity.CRITICAL: BootResult.FAILURE, Severity.WARNING: BootResult.RISK, Severity.INFO: BootResult.NOTE}
 
 
-def boot_check_report(facts: Cluster, names: Sequence[str]) -> BootCheckReport:
+def boot_check_report(cluster: Cluster, names: Sequence[str]) -> BootCheckReport:
     """Return the report for the nodes *names*, or for all nodes if none is named."""
-    nodes = [node for node in facts.nodes if node.name in names] or list(facts.nodes)
+    nodes = [node for node in cluster.nodes if node.name in names] or list(cluster.nodes)
     selected = {node.name for node in nodes}
     rows, findings = [], []
     for node in nodes:
-        outcomes = dict(checks.boot_checks(facts, node))
-        outcomes["guests"] = CheckOutcome(tuple(system.guest_findings(facts, node.name)))
+        outcomes = dict(checks.boot_checks(cluster, node))
+        outcomes["guests"] = CheckOutcome(tuple(system.guest_findings(cluster, node.name)))
         unknown = {name for name, outcome in outcomes.items() if outcome.unread}
-        unread_guests = _unread_guests(facts, node)
+        unread_guests = _unread_guests(cluster, node)
         rows.append(_row(node, outcomes, unknown | ({"guests"} if unread_guests else set())))
         if node.responded:
             findings += [*checks.findings_of(outcomes), *unread_source_findings(node, checks.unread_of(outcomes))]
             findings += unread_guests
-    others = (*unreachable_node_findings(facts, facts.membership), *timeout_findings(facts, findings))
+    others = (*unreachable_node_findings(cluster, cluster.membership), *timeout_findings(cluster, findings))
     findings += [finding for finding in others if finding.subject in selected]
-    fields = common_fields(facts, findings, nodes_read=sum(node.responded for node in nodes), timeouts_reported=True)
+    fields = common_fields(cluster, findings, nodes_read=sum(node.responded for node in nodes), timeouts_reported=True)
     fields["nodes_total"] = len(nodes)
     return BootCheckReport(**fields, nodes=tuple(rows))
 
 
-def _unread_guests(facts: Cluster, node: ClusterNode) -> list[Finding]:
+def _unread_guests(cluster: Cluster, node: ClusterNode) -> list[Finding]:
     """Return a finding unless the configuration and HA state of every guest that runs on *node* are known."""
     running = node.guest_processes.or_none
-    guests = facts.guests
+    guests = cluster.guests
     known = {guest.vmid for guest in guests if guest.conf is not None and not guest.ha_managed.is_unknown}
     if running is not None and known >= running.with_process:
         return []

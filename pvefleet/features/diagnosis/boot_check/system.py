@@ -115,11 +115,11 @@ def encryption_findings(node: str, roots: Sequence[EncryptionRoot]) -> Iterator[
         yield kinds.DATASET_STAYS_LOCKED.finding(node, message, [f"{name}: {why}" for name, why in locked.items()])
 
 
-def guest_findings(facts: Cluster, node: str) -> Iterator[Finding]:
+def guest_findings(cluster: Cluster, node: str) -> Iterator[Finding]:
     """Yield a finding for the running guests of *node* that neither onboot nor HA would start."""
     guests = [
         guest
-        for guest in facts.guests
+        for guest in cluster.guests
         if guest.node == node and guest.state is GuestState.RUNNING and guest.ha_managed.is_no
         if guest.conf is not None and not needs_from_config(guest.vmid, guest.type, guest.conf, {}).onboot
     ]

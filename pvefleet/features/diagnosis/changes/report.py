@@ -84,22 +84,22 @@ class ChangesReport(ClusterReport):
 
 
 def changes_report(
-    facts: Cluster, names: Sequence[str] = (), *, since: float | None = None, problems: Collection[Finding] = ()
+    cluster: Cluster, names: Sequence[str] = (), *, since: float | None = None, problems: Collection[Finding] = ()
 ) -> ChangesReport:
     """Return the report for the nodes *names*, or for all nodes. *problems* are those of the status."""
-    states = node_states(facts)
-    selected = [node.name for node in facts.nodes if node.name in names] or [node.name for node in facts.nodes]
+    states = node_states(cluster)
+    selected = [node.name for node in cluster.nodes if node.name in names] or [node.name for node in cluster.nodes]
     own_states = {name: state for name, state in states.items() if name in selected}
     healthy_at = last_healthy_time(states)
-    now = datetime.fromisoformat(facts.taken_at).timestamp()
+    now = datetime.fromisoformat(cluster.taken_at).timestamp()
     start = (healthy_at or now) - DEFAULT_DAYS * 86_400 if since is None else since
-    logs = (node[section].or_none for node in facts.responding_nodes for section in (ACTION_TASKS, UPDATES))
+    logs = (node[section].or_none for node in cluster.responding_nodes for section in (ACTION_TASKS, UPDATES))
     actions = dict.fromkeys(action for log in logs for action in log or ())
-    findings = [finding for node in facts.responding_nodes for finding in _unread_findings(node)]
-    findings += unreachable_node_findings(facts, facts.membership)
-    run = latest_held_run(facts)
+    findings = [finding for node in cluster.responding_nodes for finding in _unread_findings(node)]
+    findings += unreachable_node_findings(cluster, cluster.membership)
+    run = latest_held_run(cluster)
     return ChangesReport(
-        **common_fields(facts, findings),
+        **common_fields(cluster, findings),
         since=timestamp(start),
         healthy_at=timestamp(healthy_at) if healthy_at else None,
         status_problems=len(problems),

@@ -30,22 +30,22 @@ _FREE_LOG_SPACE = (
 )
 
 
-def disk_space_findings(facts: Cluster) -> Iterator[Finding]:
+def disk_space_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node with a read-only root disk, and one for each node that lacks space or inodes."""
-    for node in facts.responding_nodes:
-        yield from _read_only_findings(facts, node)
+    for node in cluster.responding_nodes:
+        yield from _read_only_findings(cluster, node)
         root = [] if is_reset_by_full_disk(node) else list(_root_problems(node))
-        full = {name: usage for name, usage in storage_usage(facts, node).items() if usage.share >= FULL_SHARE}
-        for name in storages_with_thin_pool_finding(facts, node) | _preallocated_storages(facts, node):
+        full = {name: usage for name, usage in storage_usage(cluster, node).items() if usage.share >= FULL_SHARE}
+        for name in storages_with_thin_pool_finding(cluster, node) | _preallocated_storages(cluster, node):
             full.pop(name, None)
         if problems := [*root, *(f"storage {name} is {usage.share:.0%} full" for name, usage in full.items())]:
-            at_risk = (on_mount(facts, node, "/") if root else AtRisk()) | on_storage(facts, node, *full)
+            at_risk = (on_mount(cluster, node, "/") if root else AtRisk()) | on_storage(cluster, node, *full)
             yield DISK_FULL.finding(node.name, f"{node.name}: {problems[0]}", [*problems[1:], at_risk.evidence])
 
 
-def log_disk_findings(facts: Cluster) -> Iterator[Finding]:
+def log_disk_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node whose separate file system for /var/log is full."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         disk = node[LOG_DISK].or_none
         if disk is None or any(_root_problems(node)):
             continue
@@ -55,12 +55,12 @@ def log_disk_findings(facts: Cluster) -> Iterator[Finding]:
             yield DISK_FULL.finding(f"{node.name}:/var/log", message, evidence, fix=_FREE_LOG_SPACE, node=node.name)
 
 
-def storage_usage(facts: Cluster, node: ClusterNode) -> dict[str, Usage]:
+def storage_usage(cluster: Cluster, node: ClusterNode) -> dict[str, Usage]:
     """Return the usage of a node's active storages: from ``pvesm status`` if it was read, otherwise from pvestatd."""
     if node.storage_states.is_read:
         rows = node.storage_states.value
         return {row.name: Usage(row.total * 1024, (row.total - row.available) * 1024) for row in rows if row.total}
-    seen, configured = node.get(STATISTICS), facts.storages.or_none
+    seen, configured = node.get(STATISTICS), cluster.storages.or_none
     published = seen.value.storages if seen and seen.or_none else {}
     # pmxcfs keeps the last value of a storage for some minutes after it was removed or disabled.
     return {
@@ -70,11 +70,11 @@ def storage_usage(facts: Cluster, node: ClusterNode) -> dict[str, Usage]:
     }
 
 
-def _preallocated_storages(facts: Cluster, node: ClusterNode) -> set[str]:
+def _preallocated_storages(cluster: Cluster, node: ClusterNode) -> set[str]:
     """Return the thick LVM storages, on which no guest can run out of space. Only ``cluster.check`` reports them."""
     if node.storage_states.is_read:
         return set()
-    storages = node_storages(facts, node)
+    storages = node_storages(cluster, node)
     return {storage.id for storage in storages if is_preallocated(storage)}
 
 
@@ -93,11 +93,11 @@ def _root_problems(node: ClusterNode) -> Iterator[str]:
         yield f"the root disk has {left} free inodes ({disk.inodes.share:.0%} used)"
 
 
-def _read_only_findings(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
+def _read_only_findings(cluster: Cluster, node: ClusterNode) -> Iterator[Finding]:
     seen = node.get(MOUNTS)
     root = mount_of("/", seen.or_else(())) if seen else None
     if root is not None and (options := root.options & _READ_ONLY_OPTIONS):
-        at_risk = on_mount(facts, node, "/")
+        at_risk = on_mount(cluster, node, "/")
         evidence = [f"{root.device} ({root.type}) has the mount option {min(options)}", at_risk.evidence]
         message = f"the root file system of {node.name} is read-only{reset_warning(node)}"
         yield ROOT_READ_ONLY.finding(node.name, message, evidence, affected=at_risk.vmids)

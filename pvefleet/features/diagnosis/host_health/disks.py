@@ -61,40 +61,40 @@ _NVME_PATH_FIX = (
 )
 
 
-def disk_findings(facts: Cluster) -> Iterator[Finding]:
+def disk_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each disk that is not running, hangs or reports a fault, and list the unchecked disks."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         disks = node[DISKS].or_else(())
         for disk in disks:
             if disk.states and _HEALTHY.isdisjoint(disk.states):
-                yield from _state_findings(facts, node, disk)
+                yield from _state_findings(cluster, node, disk)
             elif disk.smart is None:
                 continue
             elif disk.smart.or_none:
-                yield from _smart_findings(facts, node, disk, disk.smart.value)
+                yield from _smart_findings(cluster, node, disk, disk.smart.value)
             elif is_hanging(node, disk.smart):
-                yield _disk_finding(facts, node, disk, DISK_UNRESPONSIVE, "does not respond: smartctl timed out")
+                yield _disk_finding(cluster, node, disk, DISK_UNRESPONSIVE, "does not respond: smartctl timed out")
             else:
                 yield unread_probe_finding(node, disk.smart)
-        yield from _nvme_path_findings(facts, node, disks)
+        yield from _nvme_path_findings(cluster, node, disks)
         yield from _unchecked_findings(node, disks)
 
 
-def _state_findings(facts: Cluster, node: ClusterNode, disk: Disk) -> Iterator[Finding]:
+def _state_findings(cluster: Cluster, node: ClusterNode, disk: Disk) -> Iterator[Finding]:
     states = " and ".join(dict.fromkeys(disk.states))
     if not _TEMPORARY.isdisjoint(disk.states):
-        yield _disk_finding(facts, node, disk, DISK_UNRESPONSIVE, f"does not respond: its state is {states}")
+        yield _disk_finding(cluster, node, disk, DISK_UNRESPONSIVE, f"does not respond: its state is {states}")
     elif not _is_reported_as_member(node, disk):
         fault = f"is {states}" if states in ("offline", "dead") else f"is offline: its state is {states}"
-        yield _disk_finding(facts, node, disk, DISK_OFFLINE, fault)
+        yield _disk_finding(cluster, node, disk, DISK_OFFLINE, fault)
 
 
-def _nvme_path_findings(facts: Cluster, node: ClusterNode, disks: tuple[Disk, ...]) -> Iterator[Finding]:
+def _nvme_path_findings(cluster: Cluster, node: ClusterNode, disks: tuple[Disk, ...]) -> Iterator[Finding]:
     """Yield one finding for all namespaces that have lost some of their controllers."""
     degraded = [disk for disk in disks if _HEALTHY.intersection(disk.states) and not _HEALTHY.issuperset(disk.states)]
     if degraded:
         names = [disk.name for disk in degraded]
-        risk = reduce(or_, (guests_at_risk.on_block_device(facts, node, name) for name in names))
+        risk = reduce(or_, (guests_at_risk.on_block_device(cluster, node, name) for name in names))
         evidence = [*(f"{disk.name}: controller states: {listed(disk.states)}" for disk in degraded), risk.evidence]
         message = f"{node.name} has lost an NVMe path to {listed(names)}"
         yield PATH_LOST.finding(node.name, message, evidence, fix=_NVME_PATH_FIX, affected=risk.vmids)
@@ -118,7 +118,7 @@ def _why_unchecked(disk: Disk) -> str:
     return _SKIP_REASONS.get(disk.skipped, disk.skipped)
 
 
-def _smart_findings(facts: Cluster, node: ClusterNode, disk: Disk, smart: Smart) -> Iterator[Finding]:
+def _smart_findings(cluster: Cluster, node: ClusterNode, disk: Disk, smart: Smart) -> Iterator[Finding]:
     pending = [count(smart.pending_sectors, "unreadable sector")] if smart.pending_sectors else []
     damage = _damage(smart)
     if smart.passed is False or smart.critical_warning:
@@ -130,13 +130,13 @@ def _smart_findings(facts: Cluster, node: ClusterNode, disk: Disk, smart: Smart)
             *damage,
         ]
         fix = _COOLING_FIX if smart.critical_warning == _NVME_TEMPERATURE else ()
-        yield _disk_finding(facts, node, disk, DISK_FAILING, "has failed its health check", *evidence, fix=fix)
+        yield _disk_finding(cluster, node, disk, DISK_FAILING, "has failed its health check", *evidence, fix=fix)
     elif pending:
         reallocated = [count(smart.reallocated_sectors, "reallocated sector")] if smart.reallocated_sectors else []
         evidence = list(dict.fromkeys([*reallocated, *damage]))
-        yield _disk_finding(facts, node, disk, UNREADABLE_SECTORS, f"has {pending[0]}", *evidence)
+        yield _disk_finding(cluster, node, disk, UNREADABLE_SECTORS, f"has {pending[0]}", *evidence)
     elif damage:
-        yield _disk_finding(facts, node, disk, DISK_FAILING, f"has {damage[0]}", *damage[1:])
+        yield _disk_finding(cluster, node, disk, DISK_FAILING, f"has {damage[0]}", *damage[1:])
 
 
 def _nvme_warnings(bits: int) -> list[str]:
@@ -156,9 +156,9 @@ def _damage(smart: Smart) -> list[str]:
 
 
 def _disk_finding(
-    facts: Cluster, node: ClusterNode, disk: Disk, kind: Kind, fault: str, *evidence: str, fix: Fix = ()
+    cluster: Cluster, node: ClusterNode, disk: Disk, kind: Kind, fault: str, *evidence: str, fix: Fix = ()
 ) -> Finding:
-    risk, device = guests_at_risk.on_block_device(facts, node, disk.name), _block_device(node, disk)
+    risk, device = guests_at_risk.on_block_device(cluster, node, disk.name), _block_device(node, disk)
     # The serial number is on the disk's label, whereas its name can change at the next boot.
     identity = [f"serial number or WWN: {device.identifiers[0]}"] if device and device.identifiers else []
     message = f"disk {disk.name} on {node.name} {fault}"

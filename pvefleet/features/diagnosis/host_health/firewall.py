@@ -45,11 +45,11 @@ class _Blocked:
     reasons: tuple[str, ...]
 
 
-def firewall_findings(facts: Cluster) -> Iterator[Finding]:
+def firewall_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the findings about the firewall of each node."""
     nodes = [
         (network, firewall)
-        for node in facts.responding_nodes
+        for node in cluster.responding_nodes
         if (firewall := node[FIREWALL].or_none) and (network := node_network(node))
     ]
     filters = {
@@ -61,7 +61,7 @@ def firewall_findings(facts: Cluster) -> Iterator[Finding]:
     for network, firewall in nodes:
         management, node = _Management(network, firewall), network.node
         blocked = [*management.blocked(_SSH, firewall.ssh_ports), *management.blocked(_WEB, (WEB_PORT,))]
-        isolation = isolated_nodes(facts).get(node.name)
+        isolation = isolated_nodes(cluster).get(node.name)
         if not (isolation and isolation.finding.code == CUT_OFF_BY_FIREWALL):
             blocked += _blocked_links(node.pve_name, filters, running)
         yield from _findings(network, firewall, blocked) if blocked else management.recent_change_findings()

@@ -61,44 +61,46 @@ class AtRisk:
 _UNKNOWN = AtRisk(is_complete=False)
 
 
-def on_storage(facts: Cluster, node: ClusterNode, *names: str) -> AtRisk:
+def on_storage(cluster: Cluster, node: ClusterNode, *names: str) -> AtRisk:
     """Return the guests of *node* with a disk on one of the named storages."""
-    return AtRisk(tuple(sorted(names))) | _guests(facts, node, names, lambda _path: False)
+    return AtRisk(tuple(sorted(names))) | _guests(cluster, node, names, lambda _path: False)
 
 
-def on_pool(facts: Cluster, node: ClusterNode, pool: str) -> AtRisk:
+def on_pool(cluster: Cluster, node: ClusterNode, pool: str) -> AtRisk:
     """Return what depends on a ZFS pool: its storages, and the directories and bind mounts in its datasets."""
     names = [
         storage.id
-        for storage in node_storages(facts, node)
+        for storage in node_storages(cluster, node)
         if is_local_zfs(storage) and is_below(storage.get("pool") or "", pool)
     ]
-    in_pool = _on_mounts(facts, node, lambda mount: mount.type == "zfs" and is_below(mount.device, pool))
-    return in_pool | _guests(facts, node, names, lambda path: is_below(path, f"/dev/zvol/{pool}"))
+    in_pool = _on_mounts(cluster, node, lambda mount: mount.type == "zfs" and is_below(mount.device, pool))
+    return in_pool | _guests(cluster, node, names, lambda path: is_below(path, f"/dev/zvol/{pool}"))
 
 
-def on_volume_group(facts: Cluster, node: ClusterNode, group: str, *, thin_pool: str = "") -> AtRisk:
+def on_volume_group(cluster: Cluster, node: ClusterNode, group: str, *, thin_pool: str = "") -> AtRisk:
     """Return what depends on an LVM volume group, or only on the storages of its *thin_pool*."""
     names = [
         storage.id
-        for storage in node_storages(facts, node)
+        for storage in node_storages(cluster, node)
         if storage.get("vgname") == group and thin_pool in ("", storage.get("thinpool"))
     ]
     if thin_pool:
-        return _guests(facts, node, names, lambda _path: False)
+        return _guests(cluster, node, names, lambda _path: False)
 
     def is_in_group(path: str) -> bool:
         return is_below(path, f"/dev/{group}") or _volume_group(path.removeprefix("/dev/mapper/")) == group
 
-    return _on_mounts(facts, node, lambda mount: is_in_group(mount.device)) | _guests(facts, node, names, is_in_group)
+    return _on_mounts(cluster, node, lambda mount: is_in_group(mount.device)) | _guests(
+        cluster, node, names, is_in_group
+    )
 
 
-def on_mount(facts: Cluster, node: ClusterNode, directory: str) -> AtRisk:
+def on_mount(cluster: Cluster, node: ClusterNode, directory: str) -> AtRisk:
     """Return what depends on the file system that is mounted at *directory*: storages and bind mounts."""
-    return _on_mounts(facts, node, lambda mount: mount.directory == directory, Mount(directory, "", "", frozenset()))
+    return _on_mounts(cluster, node, lambda mount: mount.directory == directory, Mount(directory, "", "", frozenset()))
 
 
-def on_block_device(facts: Cluster, node: ClusterNode, device: str) -> AtRisk:
+def on_block_device(cluster: Cluster, node: ClusterNode, device: str) -> AtRisk:
     """Return what depends on a block device, such as ``sda``, ``/dev/md0``, ``nvme0`` or ``/dev/mapper/mpatha``.
 
     This follows the device to its pools, volume groups and mounts, and finds guests to which it is passed through.
@@ -106,23 +108,23 @@ def on_block_device(facts: Cluster, node: ClusterNode, device: str) -> AtRisk:
     stack = _stack_on(node, device)
     if not stack:
         return _UNKNOWN
-    result = _guests(facts, node, (), lambda path: any(_is_path_of(part, path) for part in stack))
+    result = _guests(cluster, node, (), lambda path: any(_is_path_of(part, path) for part in stack))
     for pool in {part.pool for part in stack} - {""}:
-        result |= on_pool(facts, node, pool)
-    if volumes := _storage_volumes(facts, node, stack):
-        users = tuple(vmid for vmid, _ in _users_of(facts, node, volumes))
+        result |= on_pool(cluster, node, pool)
+    if volumes := _storage_volumes(cluster, node, stack):
+        users = tuple(vmid for vmid, _ in _users_of(cluster, node, volumes))
         result |= AtRisk(tuple(sorted({storage for storage, _ in volumes})), users)
     elif not _is_single_volume(stack):
         for group in {_volume_group(part.name) for part in stack if part.type == "lvm"} - {""}:
-            result |= on_volume_group(facts, node, group)
+            result |= on_volume_group(cluster, node, group)
     for directory in {part.mount_point for part in stack if part.mount_point.startswith("/")}:
-        result |= on_mount(facts, node, directory)
+        result |= on_mount(cluster, node, directory)
     return result
 
 
-def container_on(facts: Cluster, node: ClusterNode, device: str) -> tuple[int, str] | None:
+def container_on(cluster: Cluster, node: ClusterNode, device: str) -> tuple[int, str] | None:
     """Return the VMID of the container whose logical volume is *device*, with the option, such as ``rootfs``."""
-    users = _users_of(facts, node, _storage_volumes(facts, node, _stack_on(node, device)))
+    users = _users_of(cluster, node, _storage_volumes(cluster, node, _stack_on(node, device)))
     return next(((vmid, key) for vmid, key in users if key == "rootfs" or key.startswith("mp")), None)
 
 
@@ -143,32 +145,32 @@ def _is_single_volume(stack: Sequence[BlockDevice]) -> bool:
     return is_one and stack[0].type == "lvm" and not stack[0].name.endswith(("_tdata", "_tmeta", "-tpool"))
 
 
-def _storage_volumes(facts: Cluster, node: ClusterNode, stack: Sequence[BlockDevice]) -> set[tuple[str, str]]:
+def _storage_volumes(cluster: Cluster, node: ClusterNode, stack: Sequence[BlockDevice]) -> set[tuple[str, str]]:
     """Return the storages and names under which the single logical volume in *stack* can be a guest's disk."""
     match = _MAPPER_NAME.match(stack[0].name) if _is_single_volume(stack) else None
     name = stack[0].name[match.end() :].replace("--", "-") if match else ""
     if not name.startswith(("vm-", "base-")):
         return set()
     group = _volume_group(stack[0].name)
-    return {(storage.id, name) for storage in node_storages(facts, node) if storage.get("vgname") == group}
+    return {(storage.id, name) for storage in node_storages(cluster, node) if storage.get("vgname") == group}
 
 
-def _users_of(facts: Cluster, node: ClusterNode, volumes: Collection[tuple[str, str]]) -> Iterator[tuple[int, str]]:
+def _users_of(cluster: Cluster, node: ClusterNode, volumes: Collection[tuple[str, str]]) -> Iterator[tuple[int, str]]:
     """Yield the VMID and the option of each disk of the node's guests that is one of *volumes*."""
-    configs, wanted = facts.replication.configs, {f"{storage}:{name}" for storage, name in volumes}
-    for vmid, used in _disks_by_node(facts).get(node.name, []) if wanted else ():
+    configs, wanted = cluster.replication.configs, {f"{storage}:{name}" for storage, name in volumes}
+    for vmid, used in _disks_by_node(cluster).get(node.name, []) if wanted else ():
         for key, value in configs[vmid].options if used else ():
             if is_volume(key) and first_volume(value) in wanted:
                 yield vmid, key
 
 
-def node_storages(facts: Cluster, node: ClusterNode) -> list[Storage]:
+def node_storages(cluster: Cluster, node: ClusterNode) -> list[Storage]:
     """Return the storages that are configured for *node*. Guests keep using a storage after it is disabled."""
-    storages = facts.storages.or_else({})
+    storages = cluster.storages.or_else({})
     return [storage for storage in storages.values() if not storage.nodes or node.pve_name in storage.nodes]
 
 
-def _on_mounts(facts: Cluster, node: ClusterNode, is_affected: Callable[[Mount], bool], *assumed: Mount) -> AtRisk:
+def _on_mounts(cluster: Cluster, node: ClusterNode, is_affected: Callable[[Mount], bool], *assumed: Mount) -> AtRisk:
     """Return what depends on the mounts that *is_affected* selects. *assumed* mounts count even if not listed."""
     seen = node.get(MOUNTS)
     table = seen.or_else(()) if seen else ()
@@ -181,17 +183,17 @@ def _on_mounts(facts: Cluster, node: ClusterNode, is_affected: Callable[[Mount],
     # A network storage that is not mounted does not use the file system below its mount point.
     names = [
         storage.id
-        for storage in node_storages(facts, node)
+        for storage in node_storages(cluster, node)
         if is_inside(path := directory_of(storage))
         and (not type_of(storage).is_mounted or any(mount.directory == path for mount in mounts))
     ]
-    return _guests(facts, node, names, is_inside)
+    return _guests(cluster, node, names, is_inside)
 
 
-def _guests(facts: Cluster, node: ClusterNode, storages: Collection[str], has_path: Callable[[str], bool]) -> AtRisk:
+def _guests(cluster: Cluster, node: ClusterNode, storages: Collection[str], has_path: Callable[[str], bool]) -> AtRisk:
     """Return the guests of *node* with a disk on one of *storages*, or with a host path that *has_path* selects."""
-    view = facts.replication
-    disks = _disks_by_node(facts).get(node.name, [])
+    view = cluster.replication
+    disks = _disks_by_node(cluster).get(node.name, [])
     vmids = [
         vmid
         for vmid, used in disks
@@ -210,9 +212,9 @@ class _Disks:
 
 
 @cached_per_facts
-def _disks_by_node(facts: Cluster) -> dict[str, list[tuple[int, _Disks | None]]]:
+def _disks_by_node(cluster: Cluster) -> dict[str, list[tuple[int, _Disks | None]]]:
     """Return each node's guests, sorted, with their disks; None if a guest's configuration was not read."""
-    view = facts.replication
+    view = cluster.replication
     found: dict[str, list[tuple[int, _Disks | None]]] = {}
     for vmid, (owner, _) in sorted(view.guests.or_else({}).items()):
         conf = view.configs.get(vmid)
@@ -249,9 +251,9 @@ def running_guests(node: ClusterNode) -> AtRisk:
     return AtRisk(vmids=tuple(sorted(processes.with_process))) if processes else AtRisk(is_complete=False)
 
 
-def guest_label(facts: Cluster, vmid: int) -> str:
+def guest_label(cluster: Cluster, vmid: int) -> str:
     """Return ``VM 100 (web)`` or ``CT 101``, wherever the guest is now; ``guest 100`` if no node lists it."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         here = node.local_guests.or_none
         for kind, guests in (("VM", here.vms), ("CT", here.containers)) if here else ():
             if guest := next((guest for guest in guests if guest.vmid == vmid), None):

@@ -42,15 +42,15 @@ _REPAIR_SERVER = (
 """The runbook storage-hangs does not apply to a directory storage on a share that the operator has mounted."""
 
 
-def hung_mount_findings(facts: Cluster) -> Iterator[Finding]:
+def hung_mount_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield one finding for each storage whose mount does not respond, and one for each node with other such mounts."""
-    for name, mounts in hung_storages(facts).items():
-        yield _storage_finding(facts, name, mounts)
-    for node in facts.responding_nodes:
-        if others := [mount for mount in _hung_mounts(node) if not _storages_on(facts, node, mount)]:
+    for name, mounts in hung_storages(cluster).items():
+        yield _storage_finding(cluster, name, mounts)
+    for node in cluster.responding_nodes:
+        if others := [mount for mount in _hung_mounts(node) if not _storages_on(cluster, node, mount)]:
             at_risk = AtRisk()
             for mount in others:
-                at_risk |= on_mount(facts, node, mount.directory)
+                at_risk |= on_mount(cluster, node, mount.directory)
             subject = f"mount {others[0].directory} does" if len(others) == 1 else f"{len(others)} network mounts do"
             evidence = [*map(_describe, others), at_risk.evidence]
             yield MOUNT_HANGS.finding(
@@ -58,44 +58,44 @@ def hung_mount_findings(facts: Cluster) -> Iterator[Finding]:
             )
 
 
-def hung_storages(facts: Cluster) -> dict[str, dict[str, Mount]]:
+def hung_storages(cluster: Cluster) -> dict[str, dict[str, Mount]]:
     """Return the mount that does not respond, by storage and node."""
     found: dict[str, dict[str, Mount]] = {}
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         for mount in _hung_mounts(node):
-            for name in _storages_on(facts, node, mount):
+            for name in _storages_on(cluster, node, mount):
                 found.setdefault(name, {})[node.name] = mount
     return found
 
 
-def suspected_storages(facts: Cluster) -> dict[str, list[str]]:
+def suspected_storages(cluster: Cluster) -> dict[str, list[str]]:
     """Return the network storages that may be blocking ``pvesm status``, with the nodes on which it timed out."""
     found: dict[str, list[str]] = {}
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         seen, status = node.get(MOUNTS), _storage_states(node)
         if status is None or not is_hanging(node, status):
             continue
         if seen is None or not seen.is_read or _hung_mounts(node):
             continue
         responding = {mount.directory for mount in seen.value}
-        for storage in _remote_storages(facts, node):
+        for storage in _remote_storages(cluster, node):
             if directory_of(storage) not in responding:
                 found.setdefault(storage.id, []).append(node.name)
     return found
 
 
-def suspected_storage_findings(facts: Cluster) -> Iterator[Finding]:
+def suspected_storage_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each of the :func:`suspected_storages`."""
-    for name, nodes in suspected_storages(facts).items():
+    for name, nodes in suspected_storages(cluster).items():
         message = f"storage {name} may be hanging: pvesm status timed out on {listed(nodes)}"
         yield STORAGE_MAY_HANG.finding(name, message)
 
 
-def offline_storage_findings(facts: Cluster) -> Iterator[Finding]:
+def offline_storage_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield one finding for each storage that is offline on any node, unless its hung mount has a finding."""
     offline: dict[str, list[str]] = {}
-    hung = hung_storages(facts)
-    for node in facts.responding_nodes:
+    hung = hung_storages(cluster)
+    for node in cluster.responding_nodes:
         status = _storage_states(node)
         for storage in status.or_else(()) if status else ():
             if storage.status == "inactive":
@@ -103,12 +103,12 @@ def offline_storage_findings(facts: Cluster) -> Iterator[Finding]:
     for name, nodes in offline.items():
         if not set(nodes) <= set(hung.get(name, ())):
             others = [other for other in offline if other != name and nodes[0] in offline[other]]
-            yield _offline_finding(with_advice_facts(facts), name, nodes, others)
+            yield _offline_finding(with_advice_facts(cluster), name, nodes, others)
 
 
-def _offline_finding(facts: Cluster, name: str, nodes: Sequence[str], also_offline: Sequence[str]) -> Finding:
+def _offline_finding(cluster: Cluster, name: str, nodes: Sequence[str], also_offline: Sequence[str]) -> Finding:
     """Quote the error of ``pvesm status``. An error that names no storage is quoted only if there is no choice."""
-    node = facts.node(nodes[0])
+    node = cluster.node(nodes[0])
     lines = node.get(STORAGE_ERRORS) or ()
     own = [line for line in lines if re.search(rf"(?<![\w-]){re.escape(name)}(?![\w-])", line)]
     error = first_specific_error(own if also_offline else lines)
@@ -127,7 +127,7 @@ def has_blocked_storage(node: ClusterNode) -> bool:
     return bool(_hung_mounts(node)) or (status is not None and is_hanging(node, status))
 
 
-def needs_storage_query(facts: Cluster, node: ClusterNode) -> bool:
+def needs_storage_query(cluster: Cluster, node: ClusterNode) -> bool:
     """Check that the cheap sources suggest a storage fault that only ``pvesm status`` can confirm.
 
     pvestatd mounts each enabled network storage and publishes its usage, unless that storage is offline or any storage
@@ -138,7 +138,7 @@ def needs_storage_query(facts: Cluster, node: ClusterNode) -> bool:
         return False
     if _hung_mounts(node):
         return False
-    storages, mounted = _remote_storages(facts, node), {mount.directory for mount in mounts.value}
+    storages, mounted = _remote_storages(cluster, node), {mount.directory for mount in mounts.value}
     if any(type_of(storage).is_mounted and directory_of(storage) not in mounted for storage in storages):
         return True
     is_silent = seen.value.silent_seconds >= _MISSED_UPDATES_SECONDS
@@ -149,17 +149,17 @@ def _storage_states(node: ClusterNode) -> Seen[tuple[StorageStatus, ...]] | None
     return node.storage_states if node.has(ROOM) else node.get(STORAGE_STATES)
 
 
-def _remote_storages(facts: Cluster, node: ClusterNode) -> list[Storage]:
-    storages = node_storages(facts, node)
+def _remote_storages(cluster: Cluster, node: ClusterNode) -> list[Storage]:
+    storages = node_storages(cluster, node)
     return [storage for storage in storages if type_of(storage).is_share and not storage.disabled]
 
 
-def _storage_finding(facts: Cluster, name: str, mounts: Mapping[str, Mount]) -> Finding:
+def _storage_finding(cluster: Cluster, name: str, mounts: Mapping[str, Mount]) -> Finding:
     at_risk, is_in_use = AtRisk(), False
-    for node in (node for node in facts.responding_nodes if node.name in mounts):
+    for node in (node for node in cluster.responding_nodes if node.name in mounts):
         mount = mounts[node.name]
-        is_whole_mount = _storages_on(facts, node, mount) == (name,)
-        on_node = on_mount(facts, node, mount.directory) if is_whole_mount else on_storage(facts, node, name)
+        is_whole_mount = _storages_on(cluster, node, mount) == (name,)
+        on_node = on_mount(cluster, node, mount.directory) if is_whole_mount else on_storage(cluster, node, name)
         running = node.guest_processes.or_none
         is_in_use |= running is not None and not running.with_process.isdisjoint(on_node.vmids)
         at_risk |= AtRisk((), on_node.vmids, on_node.is_complete)
@@ -167,7 +167,7 @@ def _storage_finding(facts: Cluster, name: str, mounts: Mapping[str, Mount]) -> 
     for node_name, mount in mounts.items():
         nodes_by_state.setdefault(_describe(mount), []).append(node_name)
     evidence = [*(f"{listed(nodes)}: {state}" for state, nodes in nodes_by_state.items()), at_risk.evidence]
-    storage = facts.storages.or_else({}).get(name)
+    storage = cluster.storages.or_else({}).get(name)
     fix = GUESTS_ON_HUNG_STORAGE.fix if storage is None or type_of(storage).is_mounted else _REPAIR_SERVER
     kind = GUESTS_ON_HUNG_STORAGE if is_in_use else STORAGE_NOT_ONLINE
     message = f"storage {name} does not respond on {listed(list(mounts))}"
@@ -179,11 +179,11 @@ def _hung_mounts(node: ClusterNode) -> list[Mount]:
     return [mount for mount in (seen.or_else(()) if seen else ()) if mount.hangs or mount.error]
 
 
-def _storages_on(facts: Cluster, node: ClusterNode, mount: Mount) -> tuple[str, ...]:
+def _storages_on(cluster: Cluster, node: ClusterNode, mount: Mount) -> tuple[str, ...]:
     """Return the storages on a mount. Without storage.cfg, Proxmox VE's default mount point gives the name."""
-    if not facts.storages.is_read and mount.directory.startswith(_MOUNT_ROOT):
+    if not cluster.storages.is_read and mount.directory.startswith(_MOUNT_ROOT):
         return (mount.directory.removeprefix(_MOUNT_ROOT).partition("/")[0],)
-    return on_mount(facts, node, mount.directory).storages
+    return on_mount(cluster, node, mount.directory).storages
 
 
 def _describe(mount: Mount) -> str:

@@ -62,13 +62,13 @@ _FIX_TSO = (
 )
 
 
-def kernel_log_findings(facts: Cluster) -> Iterator[Finding]:
+def kernel_log_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield one finding per node and kind of fault, and one for each container that reached its memory limit."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         log = node[KERNEL_LOG].or_none
         if log is None:
             continue
-        recent = _RecentFaults(facts, node, [event for event in log.events if event.age <= _RECENT_SECONDS])
+        recent = _RecentFaults(cluster, node, [event for event in log.events if event.age <= _RECENT_SECONDS])
         yield from (*_oom_findings(recent), *_limit_findings(recent), *_storage_findings(recent))
         yield from (*_hardware_findings(recent), *_nic_findings(recent))
         recurring = {(event.fault.type, event.fault.name) for event in recent.events}
@@ -133,23 +133,23 @@ def _quotes(events: Events) -> list[str]:
 def _oom_findings(recent: _RecentFaults) -> Iterator[Finding]:
     if not (kills := recent.of(Fault.OOM_KILL)):
         return
-    facts, node = recent.facts, recent.node
+    cluster, node = recent.facts, recent.node
     here = node.local_guests.or_none
     guests = (*here.vms, *here.containers) if here else ()
     stopped = [guest.vmid for guest in guests if guest.status == "stopped" and guest.vmid in _vmids(kills)]
-    victims = listed(list(dict.fromkeys(_victim(facts, kill) for kill in kills)))
+    victims = listed(list(dict.fromkeys(_victim(cluster, kill) for kill in kills)))
     message = f"{node.name} ran out of memory, and the kernel killed {victims}"
-    more = [f"{guest_label(facts, vmid)} is stopped" for vmid in stopped]
+    more = [f"{guest_label(cluster, vmid)} is stopped" for vmid in stopped]
     at_risk = running_guests(node) | AtRisk(vmids=tuple(stopped))
     fix, vmids = _FIX_START if stopped else (), ",".join(map(str, stopped))
     yield recent.finding(kernel.OUT_OF_MEMORY, message, kills, at_risk, more, fix, vmids=vmids)
 
 
-def _victim(facts: Cluster, kill: KernelEvent) -> str:
+def _victim(cluster: Cluster, kill: KernelEvent) -> str:
     fault = kill.fault
     if fault.vmid is None:
         return f"process {fault.name}"
-    label = guest_label(facts, fault.vmid)
+    label = guest_label(cluster, fault.vmid)
     return label if fault.name == "kvm" and fault.cgroup.startswith("/qemu") else f"process {fault.name} of {label}"
 
 
@@ -172,12 +172,12 @@ def _limit_findings(recent: _RecentFaults) -> Iterator[Finding]:
 
 def _storage_findings(recent: _RecentFaults) -> Iterator[Finding]:
     """Yield the disk errors with their consequences, and then the file system errors and hung tasks that remain."""
-    facts, node = recent.facts, recent.node
+    cluster, node = recent.facts, recent.node
     errors, damaged, hung = recent.of(Fault.IO_ERROR), recent.of(Fault.FILESYSTEM_ERROR), recent.of(Fault.HUNG_TASK)
     errors = sorted([*errors, *_repeated_ata_exceptions(recent)], key=lambda event: event.age)
 
     def users(devices: Sequence[str]) -> AtRisk:
-        return reduce(or_, (on_block_device(facts, node, device) for device in devices))
+        return reduce(or_, (on_block_device(cluster, node, device) for device in devices))
 
     if errors:
         above = _built_on(node, _names(errors))
@@ -195,7 +195,7 @@ def _storage_findings(recent: _RecentFaults) -> Iterator[Finding]:
         fix, device = _container_fix(recent, devices[0]), f"/dev/{devices[0]}"
         yield recent.finding(kernel.FILESYSTEM_ERRORS, message, damaged, users(devices), fix=fix, device=device)
     if hung:
-        blocked = listed(list(dict.fromkeys(_blocked_process(facts, event) for event in hung)))
+        blocked = listed(list(dict.fromkeys(_blocked_process(cluster, event) for event in hung)))
         still_blocked = _names([event for event in hung if event.is_still_blocked])
         more = [f"still blocked: {listed(still_blocked)}"] if still_blocked else []
         more += _quotes(recent.of(Fault.POOL_SUSPENDED))
@@ -234,9 +234,9 @@ def _is_controller(name: str) -> bool:
     return name.startswith(_CONTROLLERS)
 
 
-def _blocked_process(facts: Cluster, event: KernelEvent) -> str:
+def _blocked_process(cluster: Cluster, event: KernelEvent) -> str:
     fault = event.fault
-    return fault.name if fault.vmid is None else f"{fault.name} of {guest_label(facts, fault.vmid)}"
+    return fault.name if fault.vmid is None else f"{fault.name} of {guest_label(cluster, fault.vmid)}"
 
 
 def _built_on(node: ClusterNode, names: Sequence[str]) -> set[str]:
@@ -286,7 +286,7 @@ def _nic_findings(recent: _RecentFaults) -> Iterator[Finding]:
         yield recent.finding(kernel.NIC_HANGS, message, hangs, at_risk, fix=fix, nic=nics[0])
 
 
-def _guests_behind(facts: Cluster, node: ClusterNode, nics: Sequence[str]) -> AtRisk:
+def _guests_behind(cluster: Cluster, node: ClusterNode, nics: Sequence[str]) -> AtRisk:
     """Return the running guests on a bridge that is connected to one of *nics*, directly or by a bond or VLAN."""
     network, running = node.get(NETWORK), running_guests(node)
     interfaces = network.interfaces.or_none if network else None
@@ -297,7 +297,7 @@ def _guests_behind(facts: Cluster, node: ClusterNode, nics: Sequence[str]) -> At
         size = len(connected)
         connected |= {link.master for link in interfaces if link.name in connected and link.master}
         connected |= {link.name for link in interfaces if link.kind == "vlan" and link.parent in connected}
-    bridges, configs = {f"bridge={name}" for name in connected}, facts.replication.configs
+    bridges, configs = {f"bridge={name}" for name in connected}, cluster.replication.configs
     vmids = [
         vmid
         for vmid in running.vmids

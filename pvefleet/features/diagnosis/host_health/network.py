@@ -23,22 +23,22 @@ from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.replicas.volumes import split_properties
 
 
-def network_findings(facts: Cluster) -> Iterator[Finding]:
+def network_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the findings about each node's network. Each faulty port appears in one finding only."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         yield from unread_source_findings(node, (node[NETWORK].interfaces, node[NETWORK].files))
         if network := node_network(node):
-            yield from _NodeChecks(facts, network).findings()
-        yield from _pending_change_findings(facts, node)
+            yield from _NodeChecks(cluster, network).findings()
+        yield from _pending_change_findings(cluster, node)
 
 
 class _NodeChecks:
     """The checks of one node, which remember the addresses and faults that are already reported."""
 
-    def __init__(self, facts: Cluster, network: NodeNetwork) -> None:
-        self.facts, self.network, self.name = facts, network, network.node.name
+    def __init__(self, cluster: Cluster, network: NodeNetwork) -> None:
+        self.facts, self.network, self.name = cluster, network, network.node.name
         self.active = network.config.stack(*network.config.auto)
-        isolation = isolated_nodes(facts).get(self.name)
+        isolation = isolated_nodes(cluster).get(self.name)
         self.reported_addresses = set(isolation.addresses if isolation else ())
         self.reported_ports = {fault.name for fault in isolation.faults} if isolation else set()
 
@@ -131,12 +131,12 @@ class _NodeChecks:
         return _guests_on(self.facts, self.facts.node(self.name), bridges)
 
 
-def _guests_on(facts: Cluster, node: ClusterNode, bridges: Sequence[str]) -> list[int]:
+def _guests_on(cluster: Cluster, node: ClusterNode, bridges: Sequence[str]) -> list[int]:
     """Return the running guests of *node* that have a network device on one of *bridges*."""
     running = set(running_guests(node))
     return [
         guest.vmid
-        for guest in (facts.guests if running and bridges and node.has(GUEST_CONFIGS) else ())
+        for guest in (cluster.guests if running and bridges and node.has(GUEST_CONFIGS) else ())
         if guest.vmid in running
         and guest.conf
         and any(
@@ -150,7 +150,7 @@ def _guest_lines(guests: Sequence[int]) -> list[str]:
     return [f"guests at risk: {listed(guests)}"] if guests else []
 
 
-def _pending_change_findings(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
+def _pending_change_findings(cluster: Cluster, node: ClusterNode) -> Iterator[Finding]:
     files = node[NETWORK].files.or_none
     if files is None or files.pending is None:
         return
@@ -160,7 +160,7 @@ def _pending_change_findings(facts: Cluster, node: ClusterNode) -> Iterator[Find
         for name in {**current.stanzas, **files.pending.stanzas}
         if _summary(current, name) != _summary(files.pending, name)
     ]
-    guests = _guests_on(facts, node, [name for name in current.stanzas if set(current.stack(name)) & set(changed)])
+    guests = _guests_on(cluster, node, [name for name in current.stanzas if set(current.stack(name)) & set(changed)])
     evidence = [*([f"addresses or ports change on {listed(changed)}"] if changed else []), *_guest_lines(guests)]
     message = f"{node.name} will apply the changes in {PENDING_FILE} at its next boot"
     yield NETWORK_CHANGE_PENDING.finding(node.name, message, evidence, affected=guests)

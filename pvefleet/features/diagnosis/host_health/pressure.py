@@ -20,20 +20,20 @@ _BUSY_PERCENT, _SLOW_MS = 90, 20
 _MAX_DISKS = 3
 
 
-def pressure_findings(facts: Cluster) -> Iterator[Finding]:
+def pressure_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the findings about pressure. Swapping also saturates disks, so a lack of memory is reported alone."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         if pressure := node[PRESSURE].or_none:
-            yield from list(_memory_findings(facts, node, pressure)) or _io_findings(facts, node, pressure)
+            yield from list(_memory_findings(cluster, node, pressure)) or _io_findings(cluster, node, pressure)
 
 
-def _memory_findings(facts: Cluster, node: ClusterNode, pressure: Pressure) -> Iterator[Finding]:
+def _memory_findings(cluster: Cluster, node: ClusterNode, pressure: Pressure) -> Iterator[Finding]:
     """A container that thrashes at its own limit also raises the node's pressure, although the node has memory."""
     stalled = {vmid: stall for vmid, stall in pressure.containers.items() if stall.sustained >= _HIGH_MEMORY_PERCENT}
     available = f"available memory on {node.name}: {size(pressure.available_bytes)} of {size(pressure.total_bytes)}"
     if stalled and pressure.available_bytes >= pressure.total_bytes * _MIN_AVAILABLE_SHARE:
         for vmid, stall in sorted(stalled.items()):
-            message = f"{guest_label(facts, vmid)} on {node.name} is stalled by its own memory limit"
+            message = f"{guest_label(cluster, vmid)} on {node.name} is stalled by its own memory limit"
             evidence = [_describe_stall("memory", stall), available]
             yield CONTAINER_MEMORY_PRESSURE.finding(str(vmid), message, evidence, affected=[vmid], node=node.name)
     elif stalled or pressure.memory.sustained >= _HIGH_MEMORY_PERCENT:
@@ -42,7 +42,7 @@ def _memory_findings(facts: Cluster, node: ClusterNode, pressure: Pressure) -> I
         yield MEMORY_PRESSURE.finding(node.name, message, evidence, affected=at_risk.vmids)
 
 
-def _io_findings(facts: Cluster, node: ClusterNode, pressure: Pressure) -> Iterator[Finding]:
+def _io_findings(cluster: Cluster, node: ClusterNode, pressure: Pressure) -> Iterator[Finding]:
     """Pressure alone is no fault: the kernel can count idle threads that wait on io_uring as waiting for I/O."""
     saturated = [
         disk
@@ -50,7 +50,7 @@ def _io_findings(facts: Cluster, node: ClusterNode, pressure: Pressure) -> Itera
         if disk.busy_percent >= _BUSY_PERCENT and (disk.latency_ms is None or disk.latency_ms >= _SLOW_MS)
     ]
     if saturated and pressure.io.sustained >= HIGH_IO_PERCENT:
-        at_risk = reduce(or_, (on_block_device(facts, node, disk.name) for disk in saturated))
+        at_risk = reduce(or_, (on_block_device(cluster, node, disk.name) for disk in saturated))
         message = f"processes on {node.name} are stalled by I/O on {listed([disk.name for disk in saturated])}"
         evidence = [_describe_stall("I/O", pressure.io), *map(_describe_disk, saturated[:_MAX_DISKS]), at_risk.evidence]
         yield IO_PRESSURE.finding(node.name, message, evidence, affected=at_risk.vmids)

@@ -30,16 +30,16 @@ _LIST_VOLUMES = native_step(
 _REPAIR_VOLUME = manual_step("Replace the failed disk, and repair the volume with lvconvert --repair")
 
 
-def raid_findings(facts: Cluster) -> Iterator[Finding]:
+def raid_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each array that is not active and complete, or has a failed member."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         for array in faulty_md_arrays(node):
             fix = _REBUILD_FIX if array.recovery else () if array.level else _NOT_STARTED_FIX
-            yield _finding(facts, node, array, "RAID array", () if _has_failed(array) else fix)
+            yield _finding(cluster, node, array, "RAID array", () if _has_failed(array) else fix)
         mapped = node[MAPPED_DEVICES].or_none
         for array in filter(_is_faulty, mapped.raid_volumes if mapped else ()):
             first = RAID_FAILED.fix[0] if _has_failed(array) else _KEEP_DISKS if array.recovery else _REPAIR_VOLUME
-            yield _finding(facts, node, array, "LVM RAID volume", (first, _LIST_VOLUMES))
+            yield _finding(cluster, node, array, "LVM RAID volume", (first, _LIST_VOLUMES))
 
 
 def faulty_md_arrays(node: ClusterNode) -> list[RaidArray]:
@@ -62,8 +62,8 @@ def _has_failed(array: RaidArray) -> bool:
     return array.wanted - array.working > _TOLERATED_LOSSES.get(array.level, max(array.wanted - 1, 0))
 
 
-def _finding(facts: Cluster, node: ClusterNode, array: RaidArray, noun: str, fix: Fix) -> Finding:
-    risk, (kind, fault) = guests_at_risk.on_block_device(facts, node, array.name), _fault(array)
+def _finding(cluster: Cluster, node: ClusterNode, array: RaidArray, noun: str, fix: Fix) -> Finding:
+    risk, (kind, fault) = guests_at_risk.on_block_device(cluster, node, array.name), _fault(array)
     cause = f"{listed(array.failed)} failed" if array.failed else f"it has only {listed(array.members) or 'metadata'}"
     if array.recovery and kind == RAID_DEGRADED:
         cause = f"it is being rebuilt ({array.recovery})"

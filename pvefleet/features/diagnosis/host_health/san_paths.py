@@ -17,24 +17,24 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
 
 
-def path_findings(facts: Cluster) -> Iterator[Finding]:
+def path_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the findings about each node's paths. A lost session below a multipath device counts as a lost path."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         mapped = node[MAPPED_DEVICES].or_none
         devices = mapped.multipath if mapped else ()
         down = [session for session in node[ISCSI_SESSIONS].or_else(()) if session.state != "LOGGED_IN"]
-        yield from _multipath_findings(facts, node, devices, down)
+        yield from _multipath_findings(cluster, node, devices, down)
         paths = {path for device in devices for path in (*device.active, *device.failed)}
         for session in down:
             if session.disks and paths.isdisjoint(session.disks):
-                risk = _at_risk(facts, node, session.disks, [session])
+                risk = _at_risk(cluster, node, session.disks, [session])
                 message = f"{node.name} has lost its {_describe(session)}"
                 evidence = [f"disks: {listed(session.disks)}", risk.evidence]
                 yield ISCSI_SESSION_DOWN.finding(node.name, message, evidence, affected=risk.vmids)
 
 
 def _multipath_findings(
-    facts: Cluster, node: ClusterNode, devices: Sequence[MultipathDevice], down: Sequence[IscsiSession]
+    cluster: Cluster, node: ClusterNode, devices: Sequence[MultipathDevice], down: Sequence[IscsiSession]
 ) -> Iterator[Finding]:
     """Yield at most one finding of each kind, because one cable takes a path from every LUN."""
     unreachable = {disk for session in down for disk in session.disks}
@@ -46,7 +46,7 @@ def _multipath_findings(
             continue
         names = [device.name for device in affected]
         sessions = [session for session in down if any(set(lost[device]) & set(session.disks) for device in affected)]
-        risk = _at_risk(facts, node, names, sessions)
+        risk = _at_risk(cluster, node, names, sessions)
         evidence = [
             *(f"{device.name}: failed paths: {listed(lost[device]) or 'all are removed'}" for device in affected),
             *(f"the {_describe(session)} is down" for session in sessions),
@@ -56,16 +56,16 @@ def _multipath_findings(
         yield kind.finding(node.name, message, evidence, affected=risk.vmids)
 
 
-def _at_risk(facts: Cluster, node: ClusterNode, devices: Iterable[str], sessions: Sequence[IscsiSession]) -> AtRisk:
+def _at_risk(cluster: Cluster, node: ClusterNode, devices: Iterable[str], sessions: Sequence[IscsiSession]) -> AtRisk:
     """Return what is stored on *devices*, and the guests that use the LUNs of the sessions' targets directly."""
     targets = {session.target for session in sessions}
     direct = [
         storage.id
-        for storage in guests_at_risk.node_storages(facts, node)
+        for storage in guests_at_risk.node_storages(cluster, node)
         if uses_kernel_initiator(storage) and storage.get("target") in targets
     ]
-    on_devices = (guests_at_risk.on_block_device(facts, node, device) for device in devices)
-    return reduce(or_, on_devices, guests_at_risk.on_storage(facts, node, *direct))
+    on_devices = (guests_at_risk.on_block_device(cluster, node, device) for device in devices)
+    return reduce(or_, on_devices, guests_at_risk.on_storage(cluster, node, *direct))
 
 
 def _describe(session: IscsiSession) -> str:

@@ -34,15 +34,15 @@ _DESCRIPTIONS = {ServiceState.RESTARTING: "restarting in a loop", ServiceState.S
 _LIST_JOBS = (native_step("Find the job that blocks it on {subject}", "systemctl list-jobs", node="{subject}"),)
 
 
-def daemon_findings(facts: Cluster) -> Iterator[Finding]:
+def daemon_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each service that should run and does not, unless another finding reports that."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         for unit in UNITS:
-            if _is_faulty(facts, node, unit) and not _has_own_finding(node, unit):
+            if _is_faulty(cluster, node, unit) and not _has_own_finding(node, unit):
                 yield _service_finding(node, unit)
 
 
-def _is_faulty(facts: Cluster, node: ClusterNode, unit: str) -> bool:
+def _is_faulty(cluster: Cluster, node: ClusterNode, unit: str) -> bool:
     """Check for a fault of *unit*. The status tolerates a stop that a procedure or the operator may have intended."""
     state = node.service(unit).or_none
     if state is None or (state.is_up and not is_start_overdue(node, unit)):
@@ -50,10 +50,10 @@ def _is_faulty(facts: Cluster, node: ClusterNode, unit: str) -> bool:
     if state is ServiceState.RESTARTING:
         return True
     if node.has(HEALTH) and unit in _CHECKED:
-        return not (state is ServiceState.STOPPED and unit in OPTIONAL_WITHOUT_HA and is_ha_unused(facts))
+        return not (state is ServiceState.STOPPED and unit in OPTIONAL_WITHOUT_HA and is_ha_unused(cluster))
     if state is ServiceState.FAILED:
         # A cluster with HA resources has findings for HA's daemons.
-        return unit in _EFFECTS or (unit in HA_DAEMONS and is_ha_unused(facts))
+        return unit in _EFFECTS or (unit in HA_DAEMONS and is_ha_unused(cluster))
     if state is ServiceState.STOPPING:
         return False
     return unit in WEB_DAEMONS or (unit == SCHEDULER and is_disabled(node, unit))
@@ -73,17 +73,17 @@ def _service_finding(node: ClusterNode, unit: str) -> Finding:
     return SERVICE_DOWN.finding(node.name, message, [effect] if effect else [], fix=fix, affected=(unit,), unit=unit)
 
 
-def is_ha_unused(facts: Cluster) -> bool:
+def is_ha_unused(cluster: Cluster) -> bool:
     """Check that the cluster is known to have no HA resources."""
-    if not facts.has(HA):
+    if not cluster.has(HA):
         return False
-    model = facts.ha
+    model = cluster.ha
     return model.resources.is_read and model.manager is not None and not model.has_resources
 
 
-def stalled_daemon_findings(facts: Cluster) -> Iterator[Finding]:
+def stalled_daemon_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each running pvestatd that publishes nothing, unless its cause has a finding."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         seen = node.get(STATISTICS)
         seconds = (seen.value.silent_seconds or 0) if seen and seen.or_none else 0
         if seconds < _STALLED_SECONDS or not is_status_daemon_running(node):
@@ -91,7 +91,7 @@ def stalled_daemon_findings(facts: Cluster) -> Iterator[Finding]:
         if overload := tuple(overload_findings(node)):
             yield from overload
         elif not any(
-            node.name in nodes for nodes in (*hung_storages(facts).values(), *suspected_storages(facts).values())
+            node.name in nodes for nodes in (*hung_storages(cluster).values(), *suspected_storages(cluster).values())
         ):
             message = f"pvestatd on {node.name} has published no status for at least {span(seconds)}"
             cause = [f"a storage of {node.name} does not respond"] if has_blocked_storage(node) else []

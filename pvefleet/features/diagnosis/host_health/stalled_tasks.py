@@ -26,22 +26,22 @@ _FIX_BLOCKED = (
 )
 
 
-def stalled_task_findings(facts: Cluster) -> Iterator[Finding]:
+def stalled_task_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each task that is silent and idle. A backup that waits for another backup is not stalled.
 
     While a storage of the node hangs, every idle task that was sampled is reported.
     """
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         for task in node[SILENT_TASKS].or_else(()):
             limit = _BLOCKED_SECONDS if task.blocked or task.upid.type in _REBOOT_TASKS else _IDLE_SECONDS
             is_stalled = not task.is_working and (task.silent_seconds >= limit or has_blocked_storage(node))
             if is_stalled and _WAITS_FOR_ANOTHER_BACKUP not in task.last_line:
-                yield _finding(facts, node, task)
+                yield _finding(cluster, node, task)
 
 
-def _finding(facts: Cluster, node: ClusterNode, task: SilentTask) -> Finding:
+def _finding(cluster: Cluster, node: ClusterNode, task: SilentTask) -> Finding:
     vmids = [] if task.vmid is None else [task.vmid]
-    guest = "".join(f" for {guest_label(facts, vmid)}" for vmid in vmids)
+    guest = "".join(f" for {guest_label(cluster, vmid)}" for vmid in vmids)
     message = f"task {task.upid.type}{guest} on {node.name} has shown no progress for {span(task.silent_seconds)}"
     evidence = [task.upid.text, f"last log line: {task.last_line}" if task.last_line else "its log is empty"]
     for process in task.blocked[:_MAX_PROCESSES]:

@@ -28,42 +28,42 @@ _RESILVER_FIX = (
 )
 
 
-def pool_state_findings(facts: Cluster) -> Iterator[Finding]:
+def pool_state_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each pool that is not ONLINE, on the nodes for which POOL_STATES was read."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         if (section := node.get(POOL_STATES)) is None:
             continue
         states, details = section[0].or_else({}), section[1].or_none
         for pool, state in states.items():
             if state == DEGRADED:
                 status = details.statuses.get(pool) if details else None
-                yield _degraded_finding(facts, node, pool, status)
+                yield _degraded_finding(cluster, node, pool, status)
                 if status and status.or_none:
-                    yield from _data_error_findings(facts, node, pool, status.value)
+                    yield from _data_error_findings(cluster, node, pool, status.value)
             elif state != ONLINE:
                 yield _stopped_finding(
-                    facts, node, pool, state, details.failed_devices.get(pool, ()) if details else ()
+                    cluster, node, pool, state, details.failed_devices.get(pool, ()) if details else ()
                 )
 
 
-def pool_error_findings(facts: Cluster) -> Iterator[Finding]:
+def pool_error_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the findings about pools that are ONLINE, but have errors or do not respond."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         details = node[POOL_ERRORS].or_none
         for pool, status in details.statuses.items() if details else ():
             if status.or_none:
-                yield from _device_error_findings(facts, node, pool, status.value)
-                yield from _data_error_findings(facts, node, pool, status.value)
+                yield from _device_error_findings(cluster, node, pool, status.value)
+                yield from _data_error_findings(cluster, node, pool, status.value)
             elif is_hanging(node, status):
-                risk = guests_at_risk.on_pool(facts, node, pool)
+                risk = guests_at_risk.on_pool(cluster, node, pool)
                 message = f"ZFS pool {pool} on {node.name} does not respond: zpool status timed out"
                 yield POOL_UNRESPONSIVE.finding(node.name, message, [risk.evidence], affected=risk.vmids)
             else:
                 yield unread_probe_finding(node, status)
 
 
-def _degraded_finding(facts: Cluster, node: ClusterNode, pool: str, seen: Seen[PoolStatus] | None) -> Finding:
-    status, risk = seen.or_none if seen else None, guests_at_risk.on_pool(facts, node, pool)
+def _degraded_finding(cluster: Cluster, node: ClusterNode, pool: str, seen: Seen[PoolStatus] | None) -> Finding:
+    status, risk = seen.or_none if seen else None, guests_at_risk.on_pool(cluster, node, pool)
     message = f"ZFS pool {pool} on {node.name} is degraded"
     if status is None:
         reason = f": {seen.problem.message}" if seen and seen.problem else ""
@@ -85,24 +85,24 @@ def _degraded_finding(facts: Cluster, node: ClusterNode, pool: str, seen: Seen[P
     )
 
 
-def _stopped_finding(facts: Cluster, node: ClusterNode, pool: str, state: str, devices: tuple[str, ...]) -> Finding:
-    risk = guests_at_risk.on_pool(facts, node, pool)
+def _stopped_finding(cluster: Cluster, node: ClusterNode, pool: str, state: str, devices: tuple[str, ...]) -> Finding:
+    risk = guests_at_risk.on_pool(cluster, node, pool)
     errors = f"I/O errors on {listed(devices)}" if devices else "the kernel log does not name the failed disk"
     message = f"ZFS pool {pool} on {node.name} is {state}"
     return POOL_STOPPED.finding(node.name, message, [errors, risk.evidence], affected=risk.vmids, pool=pool)
 
 
-def _device_error_findings(facts: Cluster, node: ClusterNode, pool: str, status: PoolStatus) -> Iterator[Finding]:
+def _device_error_findings(cluster: Cluster, node: ClusterNode, pool: str, status: PoolStatus) -> Iterator[Finding]:
     if not status.data_errors and (devices := _unhealthy_devices(status)):
-        risk = guests_at_risk.on_pool(facts, node, pool)
+        risk = guests_at_risk.on_pool(cluster, node, pool)
         message = f"ZFS pool {pool} on {node.name} has errors on {listed([_former_name(disk) for disk in devices])}"
         evidence = [*map(_describe, devices), risk.evidence]
         yield POOL_DEVICE_ERRORS.finding(node.name, message, evidence, affected=risk.vmids, pool=pool)
 
 
-def _data_error_findings(facts: Cluster, node: ClusterNode, pool: str, status: PoolStatus) -> Iterator[Finding]:
+def _data_error_findings(cluster: Cluster, node: ClusterNode, pool: str, status: PoolStatus) -> Iterator[Finding]:
     if status.data_errors:
-        risk = guests_at_risk.on_pool(facts, node, pool)
+        risk = guests_at_risk.on_pool(cluster, node, pool)
         message = f"ZFS pool {pool} on {node.name} has {count(status.data_errors, 'permanent data error')}"
         evidence = [*map(_describe, _unhealthy_devices(status)), risk.evidence]
         yield POOL_DATA_ERRORS.finding(node.name, message, evidence, affected=risk.vmids, pool=pool)

@@ -51,15 +51,15 @@ def node_why(fleet: Fleet, *, last: str, boot: str) -> RebootCauseReport:
     selected = _boot_number("--boot", boot)
     limit = max(selected, _boot_number("--last", last))
     recorded = recording.load_inquiry(fleet.replay) if fleet.replay else None
-    facts = fleet.facts(*was_running.SECTIONS, BLACK_BOX)
+    cluster = fleet.facts(*was_running.SECTIONS, BLACK_BOX)
     name = recorded.node if recorded else fleet.targets[0].name
-    node = facts.node(name)
+    node = cluster.node(name)
     inquiry = recorded or _inquire(fleet, node, limit)
-    investigation = _Investigator(fleet, facts, node, inquiry).investigate(min(limit, inquiry.boots))
+    investigation = _Investigator(fleet, cluster, node, inquiry).investigate(min(limit, inquiry.boots))
     if selected > max(1, len(investigation.outages)):
         known = count(len(investigation.outages), "earlier boot")
         raise UsageError(f"--boot {selected}: only {known} of {node.name} can be read", hint="omit --boot to list them")
-    return build_report(facts, node, investigation, selected=selected)
+    return build_report(cluster, node, investigation, selected=selected)
 
 
 def _boot_number(option: str, text: str) -> int:
@@ -86,14 +86,14 @@ def _inquire(fleet: Fleet, node: ClusterNode, boots: int) -> Inquiry:
 class _Investigator:
     """Reads in up to three rounds: when the boots ended, what was logged at those times, and the open sessions."""
 
-    def __init__(self, fleet: Fleet, facts: Cluster, node: ClusterNode, inquiry: Inquiry) -> None:
-        self._fleet, self._facts, self._node, self._inquiry = fleet, facts, node, inquiry
-        self._peers = [peer.name for peer in facts.responding_nodes if peer is not node]
+    def __init__(self, fleet: Fleet, cluster: Cluster, node: ClusterNode, inquiry: Inquiry) -> None:
+        self._fleet, self._facts, self._node, self._inquiry = fleet, cluster, node, inquiry
+        self._peers = [peer.name for peer in cluster.responding_nodes if peer is not node]
         self._answers: dict[str, Answers] = {}
         self._unread: dict[str, None] = {}
         self._notes: list[str] = []
-        self._shifts = dict.fromkeys((member.name for member in facts.nodes), 0.0)
-        for member in facts.responding_nodes:
+        self._shifts = dict.fromkeys((member.name for member in cluster.nodes), 0.0)
+        for member in cluster.responding_nodes:
             if (machine := member.machine.or_none) and abs(
                 machine.clock_offset
             ) > _MIN_SHIFT + machine.clock_uncertainty:
@@ -323,10 +323,10 @@ def _query_nodes(fleet: Fleet, wanted: Mapping[str, Sequence[Source]]) -> Sequen
     return fleet.fan_out(read, nodes=[node for node in fleet.nodes if node.name in scripts], seconds=seconds)
 
 
-def _has_black_box(facts: Cluster) -> bool | None:
-    if any(node.agent for node in facts.nodes):
+def _has_black_box(cluster: Cluster) -> bool | None:
+    if any(node.agent for node in cluster.nodes):
         return True
-    return False if any(node.agent_lookup and not node.agent_lookup.problem for node in facts.nodes) else None
+    return False if any(node.agent_lookup and not node.agent_lookup.problem for node in cluster.nodes) else None
 
 
 def _boot_start(outage: Outage) -> float:

@@ -13,14 +13,14 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
 
 
-def black_box_records(facts: Cluster, node: ClusterNode) -> list[tuple[str, RunningGuests]]:
+def black_box_records(cluster: Cluster, node: ClusterNode) -> list[tuple[str, RunningGuests]]:
     """Return the records of *node*, each with the node that holds it, oldest first."""
     records = [
         (holder.name, record)
-        for holder in facts.responding_nodes
+        for holder in cluster.responding_nodes
         for summary in holder[BOOT_RECORDS].or_else(())
         if summary.node == node.pve_name
-        and not is_in_another_cluster(read_fingerprint(summary.fingerprint), facts.fingerprint)
+        and not is_in_another_cluster(read_fingerprint(summary.fingerprint), cluster.fingerprint)
         for record in (summary.before_boot, summary.running)
         if record
     ]
@@ -33,18 +33,18 @@ def black_box_event(holder: str, record: RunningGuests, node: str) -> Event:
     return Event(record.at, Origin.BLACK_BOX, (holder,), "", f"last record of {node}; running guests: {running}")
 
 
-def missing_guests(facts: Cluster, node: ClusterNode) -> tuple[tuple[MissingGuest, ...] | None, str]:
+def missing_guests(cluster: Cluster, node: ClusterNode) -> tuple[tuple[MissingGuest, ...] | None, str]:
     """Return the guests that ``guest.start --was-running`` finds for *node*, and a note on how they were determined.
 
     This includes the guests that HA or a failover has moved to another node, if they are not running there.
     """
-    inventory = facts.guest_inventory
+    inventory = cluster.guest_inventory
     if not inventory.known:
         return None, "the guest list could not be read"
     if not inventory.guests:
         return (), ""
-    choice = choose_guests(facts, ALL_GUESTS, ())
-    recorded = {vmid for _, record in black_box_records(facts, node) for vmid, _ in record.guests}
+    choice = choose_guests(cluster, ALL_GUESTS, ())
+    recorded = {vmid for _, record in black_box_records(cluster, node) for vmid, _ in record.guests}
     own = [guest for guest in inventory.guests if guest.node == node.name or guest.vmid in recorded]
     if node.name in choice.unknown:
         return None, f"{node.name}: {choice.unknown[node.name]}"

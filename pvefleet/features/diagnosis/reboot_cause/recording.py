@@ -94,12 +94,12 @@ def load_inquiry(folder: Path) -> Inquiry:
         raise UsageError(f"{folder} is not a valid recording of node.why: {error}") from error
 
 
-def save_round(folder: Path, name: str, facts: Cluster, outcomes: Sequence[Outcome[NodeReading]]) -> None:
+def save_round(folder: Path, name: str, cluster: Cluster, outcomes: Sequence[Outcome[NodeReading]]) -> None:
     """Add the nodes' answers in the round *name* to the recording in *folder*."""
-    pve_names = facts.names.cluster_names
+    pve_names = cluster.names.cluster_names
     raw_facts = RawFacts(
-        cluster=facts.cluster,
-        taken_at=facts.taken_at,
+        cluster=cluster.name,
+        taken_at=cluster.taken_at,
         clock_limit=0.0,
         here="",
         sections=frozenset(),

@@ -48,9 +48,9 @@ class Investigation:
     notes: tuple[str, ...]
 
 
-def node_state(facts: Cluster, node: ClusterNode) -> tuple[NodeState, Finding | None]:
+def node_state(cluster: Cluster, node: ClusterNode) -> tuple[NodeState, Finding | None]:
     """Return the state of *node*, with the finding of ``cluster.status`` if the node was not read."""
-    findings = unreachable_node_findings(facts, facts.membership)
+    findings = unreachable_node_findings(cluster, cluster.membership)
     finding = next((finding for finding in findings if finding.subject == node.name), None)
     if finding is None:
         return NodeState.UP, None
@@ -58,21 +58,21 @@ def node_state(facts: Cluster, node: ClusterNode) -> tuple[NodeState, Finding | 
 
 
 def build_report(
-    facts: Cluster, node: ClusterNode, investigation: Investigation, *, selected: int
+    cluster: Cluster, node: ClusterNode, investigation: Investigation, *, selected: int
 ) -> RebootCauseReport:
     """Return the report, with a verdict and a timeline for each outage."""
-    state, finding = node_state(facts, node)
+    state, finding = node_state(cluster, node)
     machine, outages = node.machine.or_none, investigation.outages
     boots = tuple(_ended_boot(outage, investigation.recorders) for outage in outages)
     guests: tuple[MissingGuest, ...] | None
     guests, guest_note = None, f"{node.name} could not be read, and its guests may still be running"
     if state is not NodeState.UNREACHABLE:
-        guests, guest_note = missing_guests(facts, node)
+        guests, guest_note = missing_guests(cluster, node)
     unread = [*investigation.unread]
-    unread += [f"the journal of {peer.name}: {peer.error}" for peer in facts.nodes if peer.error and peer is not node]
+    unread += [f"the journal of {peer.name}: {peer.error}" for peer in cluster.nodes if peer.error and peer is not node]
     if finding:
         status = finding.message + _POWER[investigation.power]
-        code = ExitCode.CRITICAL if facts.responding_nodes else ExitCode.NO_NODE_READ
+        code = ExitCode.CRITICAL if cluster.responding_nodes else ExitCode.NO_NODE_READ
     else:
         uptime = outages[0].now - outages[0].until if outages else machine.uptime if machine else None
         status = f"{node.name} is up" + ("" if uptime is None else f" and booted {span(max(0.0, uptime))} ago")
@@ -84,8 +84,8 @@ def build_report(
             ExitCode.WARNING if unread or guests is None or (is_recent and (is_unexpected or guests)) else ExitCode.OK
         )
     return RebootCauseReport(
-        cluster=facts.cluster,
-        taken_at=facts.taken_at,
+        cluster=cluster.name,
+        taken_at=cluster.taken_at,
         node=node.name,
         state=state,
         status=status,
@@ -96,7 +96,7 @@ def build_report(
         guest_note=guest_note,
         unread=tuple(unread),
         notes=investigation.notes,
-        next=tuple(_next_steps(facts, node.name, state, finding, guests or ())),
+        next=tuple(_next_steps(cluster, node.name, state, finding, guests or ())),
         findings=(finding,) if finding and state is NodeState.UNREACHABLE else (),
         exit_code=code,
     )
@@ -116,11 +116,11 @@ def _ended_boot(outage: Outage, recorders: Recorders) -> EndedBoot:
 
 
 def _next_steps(
-    facts: Cluster, node: str, state: NodeState, finding: Finding | None, guests: Sequence[MissingGuest]
+    cluster: Cluster, node: str, state: NodeState, finding: Finding | None, guests: Sequence[MissingGuest]
 ) -> Iterator[Advice]:
     if state is NodeState.DOWN:
         yield Advice("Confirm that the node is down and not only isolated", TaskCall("node.evidence", node))
-        if protection := protection_fix(facts, node):
+        if protection := protection_fix(cluster, node):
             steps = NODE_DOWN.finding(node, "", fix=protection).advice
             yield from (Advice(step.sentence.rstrip(".:"), step.command) for step in steps)
         if any(guest.node == node and not guest.ha_managed for guest in guests):

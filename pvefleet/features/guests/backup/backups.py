@@ -71,15 +71,15 @@ class Coverage:
 
 
 def newest_backups(
-    facts: Cluster, *, excluded_node: str = "", excluded_storages: Collection[str] = ()
+    cluster: Cluster, *, excluded_node: str = "", excluded_storages: Collection[str] = ()
 ) -> dict[int, tuple[str, RestorePoint]]:
     """Return a node and the newest backup by VMID, from BACKUPS or else from BACKUP_LIST.
 
     Backups that only *excluded_node* lists are ignored, and so are those on *excluded_storages*.
     """
-    scope = BACKUPS if any(BACKUPS in node.sections for node in facts.nodes) else BACKUP_LIST
+    scope = BACKUPS if any(BACKUPS in node.sections for node in cluster.nodes) else BACKUP_LIST
     newest: dict[int, tuple[str, RestorePoint]] = {}
-    for point in _own_points(facts, scope):
+    for point in _own_points(cluster, scope):
         readers = [node for node in point.nodes if node != excluded_node]
         if readers and point.storage not in excluded_storages:
             newest.setdefault(point.vmid, (readers[0], point))
@@ -95,13 +95,13 @@ def disks_outside_backup(guest: Guest) -> dict[str, str]:
     return {key: name for key, name in volumes if key in excluded or (key.startswith("mp") and name.startswith("/"))}
 
 
-def backup_times(facts: Cluster) -> dict[int, BackupTime]:
-    """Return the time of each guest's newest backup by VMID. Without BACKUP_LIST in *facts*, all are unknown."""
-    found = _listed(facts, BACKUP_LIST)
-    newest = {point.vmid: point.taken for point in reversed(_undamaged_points(facts))}
+def backup_times(cluster: Cluster) -> dict[int, BackupTime]:
+    """Return the time of each guest's newest backup by VMID. Without BACKUP_LIST in *cluster*, all are unknown."""
+    found = _listed(cluster, BACKUP_LIST)
+    newest = {point.vmid: point.taken for point in reversed(_undamaged_points(cluster))}
     undated = {vmid for _, vmid, _ in found.undated}
     times = {}
-    for vmid, coverage in job_coverage(facts).items():
+    for vmid, coverage in job_coverage(cluster).items():
         reasons = []
         for job in coverage.active:
             # A hook script may enable the storage only while the job runs.
@@ -117,34 +117,34 @@ def backup_times(facts: Cluster) -> dict[int, BackupTime]:
     return times
 
 
-def oldest_listing_time(facts: Cluster) -> int | None:
+def oldest_listing_time(cluster: Cluster) -> int | None:
     """Return the time up to which the listings of BACKUP_LIST are complete."""
-    return _listed(facts, BACKUP_LIST).listed_at
+    return _listed(cluster, BACKUP_LIST).listed_at
 
 
 @cached_per_facts
-def job_coverage(facts: Cluster) -> Mapping[int, Coverage]:
+def job_coverage(cluster: Cluster) -> Mapping[int, Coverage]:
     """Return the jobs of each guest by VMID.
 
     Unlike Proxmox VE's list of guests without a backup job, this counts neither a disabled job nor, if storage.cfg was
     read, a job whose storage cannot receive the guest's backup.
     """
-    members, guests = facts.membership, facts.guests
+    members, guests = cluster.membership, cluster.guests
     if members.peers:
         main = members.main.viewers if members.main else ()
-        return _coverage(facts, sorted(cluster_nodes(facts), key=lambda node: node.name not in main), guests)
+        return _coverage(cluster, sorted(cluster_nodes(cluster), key=lambda node: node.name not in main), guests)
     # Each standalone node has its own jobs.
     coverage = dict.fromkeys((guest.vmid for guest in guests), Coverage((), (), certain=False))
-    for node in facts.responding_nodes:
-        coverage |= _coverage(facts, (node,), [guest for guest in guests if guest.node == node.name])
+    for node in cluster.responding_nodes:
+        coverage |= _coverage(cluster, (node,), [guest for guest in guests if guest.node == node.name])
     return coverage
 
 
-def _coverage(facts: Cluster, readers: Sequence[ClusterNode], guests: Sequence[Guest]) -> dict[int, Coverage]:
+def _coverage(cluster: Cluster, readers: Sequence[ClusterNode], guests: Sequence[Guest]) -> dict[int, Coverage]:
     """Return the jobs of *guests* according to the first of *readers* that could read them."""
     copies = (seen.or_none for node in readers if (seen := node.get(BACKUP_JOBS)))
     jobs = next((copy for copy in copies if copy is not None), None)
-    inventory = facts.guest_inventory
+    inventory = cluster.guest_inventory
     certain = jobs is not None and (inventory.pools is not None or not any(job.pool and job.enabled for job in jobs))
     # Indexed, because some clusters have one job for each guest.
     by_member: dict[str | int, list[BackupJob]] = {}
@@ -153,8 +153,8 @@ def _coverage(facts: Cluster, readers: Sequence[ClusterNode], guests: Sequence[G
         for member in members:
             by_member.setdefault(member, []).append(job)
     for_all = [job for job in jobs or () if job.all_guests and not job.pool and not job.vmids]
-    names = facts.names
-    storages = facts.storages.or_else({})
+    names = cluster.names
+    storages = cluster.storages.or_else({})
 
     def coverage_of(guest: Guest) -> Coverage:
         selecting = [*by_member.get(guest.vmid, ()), *by_member.get(guest.pool or "", ())]
@@ -190,19 +190,19 @@ def _storage_problem(job: BackupJob, node: str, storages: Mapping[str, Storage])
     return ""
 
 
-def failed_backups(facts: Cluster, now: float) -> dict[int, tuple[str, BackupAttempt]]:
+def failed_backups(cluster: Cluster, now: float) -> dict[int, tuple[str, BackupAttempt]]:
     """Return the node and the newest failed attempt by VMID, unless a later backup has made up for it.
 
     If a job writes to the storage of the failed attempt, only a backup on that storage counts: a working local job must
     not hide a broken off-site job.
     """
-    coverage = job_coverage(facts)
+    coverage = job_coverage(cluster)
     succeeded: dict[tuple[int, str], int] = {}
-    for vmid, storage, time in _successes(facts):
+    for vmid, storage, time in _successes(cluster):
         for key in ((vmid, storage), (vmid, "")):
             succeeded[key] = max(time, succeeded.get(key, 0))
     failed: dict[int, tuple[str, BackupAttempt]] = {}
-    for vmid, node, attempt in sorted(_failures(facts), key=lambda failure: failure[2].ended):
+    for vmid, node, attempt in sorted(_failures(cluster), key=lambda failure: failure[2].ended):
         if vmid not in coverage:
             continue
         repeated = _is_job_target(coverage[vmid], attempt.storage)
@@ -214,25 +214,25 @@ def failed_backups(facts: Cluster, now: float) -> dict[int, tuple[str, BackupAtt
     return failed
 
 
-def _successes(facts: Cluster) -> Iterator[tuple[int, str, int]]:
+def _successes(cluster: Cluster) -> Iterator[tuple[int, str, int]]:
     """Yield the VMID, storage and time of each backup that a task log or a listing shows."""
-    for node in cluster_nodes(facts):
+    for node in cluster_nodes(cluster):
         for attempt in _attempts_on(node):
             if attempt.vmid is not None and not attempt.error:
                 yield attempt.vmid, attempt.storage, attempt.ended
-    for point in _undamaged_points(facts):
+    for point in _undamaged_points(cluster):
         yield point.vmid, point.storage, point.taken
 
 
-def _failures(facts: Cluster) -> Iterator[tuple[int, str, BackupAttempt]]:
+def _failures(cluster: Cluster) -> Iterator[tuple[int, str, BackupAttempt]]:
     """Yield the VMID, node and attempt of each failure."""
-    coverage = job_coverage(facts)
+    coverage = job_coverage(cluster)
     owned: dict[str, list[int]] = {}
     created: dict[int, int] = {}
-    for guest in facts.guests:
+    for guest in cluster.guests:
         owned.setdefault(guest.node, []).append(guest.vmid)
         created[guest.vmid] = creation_time(guest.conf) if guest.conf else 0
-    for node in cluster_nodes(facts):
+    for node in cluster_nodes(cluster):
         attempts = _attempts_on(node)
         for attempt in attempts:
             if attempt.vmid is None:
@@ -252,21 +252,21 @@ def _is_job_target(coverage: Coverage, storage: str) -> bool:
     return any(storage in ("", job.storage) for job in coverage.active)
 
 
-def _listed(facts: Cluster, scope: BackupScope) -> RestorePoints:
-    if all(scope in node.sections for node in facts.nodes):
-        return restore_points(facts, scope)
+def _listed(cluster: Cluster, scope: BackupScope) -> RestorePoints:
+    if all(scope in node.sections for node in cluster.nodes):
+        return restore_points(cluster, scope)
     return RestorePoints({}, (ListingGap("", "", "the backup storages were not listed"),))
 
 
-def _own_points(facts: Cluster, scope: BackupScope) -> Iterator[RestorePoint]:
+def _own_points(cluster: Cluster, scope: BackupScope) -> Iterator[RestorePoint]:
     """Yield each guest's backups, newest first. A container's backup does not count for a VM, or the reverse."""
-    types = {guest.vmid: guest.type for guest in facts.guests}
-    for vmid, points in _listed(facts, scope).by_vmid.items():
+    types = {guest.vmid: guest.type for guest in cluster.guests}
+    for vmid, points in _listed(cluster, scope).by_vmid.items():
         yield from (point for point in points if types.get(vmid, point.type) == point.type)
 
 
-def _undamaged_points(facts: Cluster) -> list[RestorePoint]:
-    return [point for point in _own_points(facts, BACKUP_LIST) if point.verification is not Verification.FAILED]
+def _undamaged_points(cluster: Cluster) -> list[RestorePoint]:
+    return [point for point in _own_points(cluster, BACKUP_LIST) if point.verification is not Verification.FAILED]
 
 
 def _attempts_on(node: ClusterNode) -> tuple[BackupAttempt, ...]:

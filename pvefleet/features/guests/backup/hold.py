@@ -56,25 +56,25 @@ class HeldFor:
     is_stopped: bool = True
 
 
-def _record_on(facts: Cluster, node: str) -> Mapping[int, HeldGuest] | None:
-    return next((member[HELD_GUESTS].or_none for member in facts.responding_nodes if member.name == node), None)
+def _record_on(cluster: Cluster, node: str) -> Mapping[int, HeldGuest] | None:
+    return next((member[HELD_GUESTS].or_none for member in cluster.responding_nodes if member.name == node), None)
 
 
-def are_held(facts: Cluster, *, node: str, vmids: Sequence[int], by: str = "") -> Verdict:
+def are_held(cluster: Cluster, *, node: str, vmids: Sequence[int], by: str = "") -> Verdict:
     """Check that the copy of /etc/pve on *node* records a complete hold for these guests, last made *by* if given."""
-    held = _record_on(facts, node)
+    held = _record_on(cluster, node)
     if held is None:
         return _UNREAD
     # A guest may be held before it has a configuration, but the hold of an earlier guest with its VMID does not count.
-    ended = ended_holds(facts)
-    held = {vmid: guest for vmid, guest in held.items() if not (vmid in ended and vmid in facts.guests_by_vmid)}
+    ended = ended_holds(cluster)
+    held = {vmid: guest for vmid, guest in held.items() if not (vmid in ended and vmid in cluster.guests_by_vmid)}
     pending = [vmid for vmid in vmids if vmid not in held or not held[vmid].complete or by not in ("", held[vmid].by)]
     return unmet(f"no hold is recorded for {format_vmids(pending)}") if pending else MET
 
 
-def are_held_for(facts: Cluster, *, node: str, vmids: Sequence[int], site: HeldFor) -> Verdict:
+def are_held_for(cluster: Cluster, *, node: str, vmids: Sequence[int], site: HeldFor) -> Verdict:
     """Check that the copy of /etc/pve on *node* records that these guests are held for *site*."""
-    held = _record_on(facts, node) or {}
+    held = _record_on(cluster, node) or {}
     recorded = {
         vmid: (guest.site, guest.data_time if guest.from_backup else 0, bool(guest.data_time))
         for vmid, guest in held.items()
@@ -83,9 +83,9 @@ def are_held_for(facts: Cluster, *, node: str, vmids: Sequence[int], site: HeldF
     return unmet(f"no hold for {site.name} is recorded for {format_vmids(pending)}") if pending else MET
 
 
-def are_released(facts: Cluster, *, node: str, vmids: Sequence[int], keep: Sequence[str] = ()) -> Verdict:
+def are_released(cluster: Cluster, *, node: str, vmids: Sequence[int], keep: Sequence[str] = ()) -> Verdict:
     """Check that the copy of /etc/pve on *node* records no hold for these guests, except for *keep*."""
-    held = _record_on(facts, node)
+    held = _record_on(cluster, node)
     if held is None:
         return _UNREAD
     pending = [vmid for vmid in vmids if vmid in held and not _holds_only(held[vmid], keep)]
@@ -97,9 +97,9 @@ def _holds_only(guest: HeldGuest, keep: Sequence[str]) -> bool:
     return guest.released and bool(parts) and parts <= set(keep) and not (guest.onboot or guest.backup_jobs)
 
 
-def are_ignored_by_ha(facts: Cluster, *, vmids: Sequence[int]) -> Verdict:
+def are_ignored_by_ha(cluster: Cluster, *, vmids: Sequence[int]) -> Verdict:
     """Check that the CRM has dropped these guests. Until then, an LRM may still start them."""
-    ha = facts.ha
+    ha = cluster.ha
     if not ha.resources.is_read or ha.files is None or ha.files.manager.problem:
         return unmet("the HA configuration (/etc/pve/ha) could not be read")
     resources, disarm = ha.resources.value, ha.manager.disarm if ha.manager else None
@@ -113,12 +113,12 @@ def are_ignored_by_ha(facts: Cluster, *, vmids: Sequence[int]) -> Verdict:
     return unmet(f"HA still manages {format_vmids(pending)}") if pending else MET
 
 
-def release_loses_no_data(facts: Cluster, *, node: str, vmid: int) -> Verdict:
-    """Check the replication jobs that the release of a guest enables. *facts* must also hold the replicas."""
-    held = _record_on(facts, node)
+def release_loses_no_data(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
+    """Check the replication jobs that the release of a guest enables. The facts must also hold the replicas."""
+    held = _record_on(cluster, node)
     if held is None:
         return _UNREAD
-    return reenabling_loses_no_data(facts, jobs=held[vmid].replication_jobs if vmid in held else ())
+    return reenabling_loses_no_data(cluster, jobs=held[vmid].replication_jobs if vmid in held else ())
 
 
 def _argv(action: str, detail: str, vmids: Sequence[int]) -> tuple[str, ...]:
@@ -255,8 +255,8 @@ def stand_ins_step(node: str, jobs: Sequence[str]) -> ActionStep:
     )
 
 
-def _have_stand_ins(facts: Cluster, *, node: str) -> Verdict:
-    held = _record_on(facts, node)
+def _have_stand_ins(cluster: Cluster, *, node: str) -> Verdict:
+    held = _record_on(cluster, node)
     if held is None:
         return _UNREAD
     pending = [vmid for vmid, guest in held.items() if guest.lacks_stand_ins]
@@ -280,8 +280,8 @@ def missing_options_step(node: str, options: Mapping[int, Sequence[str]]) -> Act
     )
 
 
-def _have_missing_options(facts: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
-    held = _record_on(facts, node)
+def _have_missing_options(cluster: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
+    held = _record_on(cluster, node)
     if held is None:
         return _UNREAD
     pending = [vmid for vmid in vmids if vmid in held and not held[vmid].missing_options]
@@ -303,8 +303,8 @@ def onboot_step(node: str, vmids: Sequence[int], *, id: str) -> ActionStep:
     )
 
 
-def _get_onboot(facts: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
-    held, guests = _record_on(facts, node), facts.guests_by_vmid
+def _get_onboot(cluster: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
+    held, guests = _record_on(cluster, node), cluster.guests_by_vmid
     if held is None:
         return _UNREAD
     for vmid in vmids:

@@ -32,9 +32,9 @@ _UNFINISHED_RESTORE = (
 )
 
 
-def _is_released_by_hand(facts: Cluster, guest: HeldGuest) -> bool:
+def _is_released_by_hand(cluster: Cluster, guest: HeldGuest) -> bool:
     """Check that the operator has enabled everything that a partial release had left disabled."""
-    node = next(iter(facts.quorate_nodes or facts.responding_nodes))
+    node = next(iter(cluster.quorate_nodes or cluster.responding_nodes))
     ha, replication = node.get(HA), node[REPLICATION] if REPLICATION in node.sections else None
     resources = ha.files.value.resources.or_none if ha and ha.files.or_none else None
     jobs = replication.jobs.or_none if replication else None
@@ -45,25 +45,25 @@ def _is_released_by_hand(facts: Cluster, guest: HeldGuest) -> bool:
     return not (is_disabled or (is_ignored and guest.ha_state))
 
 
-def held_guest_findings(facts: Cluster) -> Iterator[Finding]:
+def held_guest_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the findings about what a restore has left undone. The held guests of a node are grouped by their fix."""
-    yield from recorded_data_findings(facts)
-    yield from _ended_hold_findings(facts)
-    if not (held := held_guests(facts).or_none):
+    yield from recorded_data_findings(cluster)
+    yield from _ended_hold_findings(cluster)
+    if not (held := held_guests(cluster).or_none):
         return
-    yield from _stopped_backup_findings(facts, [guest for guest in held.values() if guest.site])
-    owners = owners_in(reported_guests(facts).or_else({}))
+    yield from _stopped_backup_findings(cluster, [guest for guest in held.values() if guest.site])
+    owners = owners_in(reported_guests(cluster).or_else({}))
     groups: dict[tuple[str, str, Fix], list[HeldGuest]] = {}
     for vmid, guest in sorted(held.items()):
         # A guest that exists and is held for another cluster is reported together with that cluster's state.
-        if not (_is_released_by_hand(facts, guest) or (guest.site and vmid in owners)):
+        if not (_is_released_by_hand(cluster, guest) or (guest.site and vmid in owners)):
             groups.setdefault((owners.get(vmid, ""), guest.site, _fix(guest, exists=vmid in owners)), []).append(guest)
     for (owner, site, fix), guests in groups.items():
         vmids = [guest.vmid for guest in guests]
         is_partial = fix is _PARTLY_HELD
         what = "HA or other automatic actions are still" if is_partial else "HA, onboot, replication and backups are"
         yield GUESTS_HELD.finding(
-            owner or facts.cluster or "cluster",
+            owner or cluster.name or "cluster",
             f"{what} disabled for {format_vmids(vmids)} after a restore",
             _evidence(guests),
             fix=fix,
@@ -81,13 +81,13 @@ def _fix(guest: HeldGuest, *, exists: bool) -> Fix:
     return _PARTLY_HELD if guest.released else GUESTS_HELD.fix
 
 
-def _ended_hold_findings(facts: Cluster) -> Iterator[Finding]:
+def _ended_hold_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding if a backup job is still changed because of guests that are gone."""
-    guests = [guest for _, guest in sorted(ended_holds(facts).items()) if guest.backup_jobs]
+    guests = [guest for _, guest in sorted(ended_holds(cluster).items()) if guest.backup_jobs]
     if vmids := [guest.vmid for guest in guests]:
         jobs = sorted({job for guest in guests for job in guest.backup_jobs})
         yield HOLD_OF_DELETED_GUEST.finding(
-            facts.cluster or "cluster",
+            cluster.name or "cluster",
             f"the hold of the deleted {format_vmids(vmids)} has left changes in backup jobs: {listed(jobs)}",
             _evidence(guests),
             affected=vmids,
@@ -95,17 +95,17 @@ def _ended_hold_findings(facts: Cluster) -> Iterator[Finding]:
         )
 
 
-def _stopped_backup_findings(facts: Cluster, guests: Sequence[HeldGuest]) -> Iterator[Finding]:
+def _stopped_backup_findings(cluster: Cluster, guests: Sequence[HeldGuest]) -> Iterator[Finding]:
     """Yield a finding if these holds stop the backups of other guests. A hold for a site may last for months."""
     if guests := [guest for guest in guests if guest.lacks_stand_ins]:
         vmids = sorted(guest.vmid for guest in guests)
         yield GUESTS_HELD.finding(
-            facts.cluster or "cluster",
+            cluster.name or "cluster",
             f"the hold of {format_vmids(vmids)} has disabled backup jobs for all their guests",
             _evidence(guests),
             fix=(pvefleet_step("Add backup jobs for the other guests", TaskCall("node.restore {node}")),),
             affected=vmids,
-            node=(facts.quorate_nodes or facts.responding_nodes)[0].name,
+            node=(cluster.quorate_nodes or cluster.responding_nodes)[0].name,
         )
 
 

@@ -114,25 +114,25 @@ class SiteGuest:
 class SiteGuests:
     """The guests of one cluster, indexed for :meth:`counterparts`. *problem* says why they are not fully known."""
 
-    def __init__(self, facts: Cluster) -> None:
-        held, inventory = held_guests(facts).or_none, facts.guest_inventory
+    def __init__(self, cluster: Cluster) -> None:
+        held, inventory = held_guests(cluster).or_none, cluster.guest_inventory
         self.problem = "" if inventory.known and held is not None else "its guests could not be read"
         running: dict[int, list[str]] = {}
-        for node in facts.responding_nodes:
+        for node in cluster.responding_nodes:
             if (processes := node.guest_processes.or_none) is None:
                 self.problem = f"the running guests on {node.name} could not be read"
             for vmid in processes.running if processes else ():
                 running.setdefault(vmid, []).append(node.name)
-        nodes = (*facts.quorate_nodes, *facts.responding_nodes)
-        lists = (node[GUEST_CONFIGS].ha for node in nodes if node.has(GUEST_CONFIGS))
+        readers = (*cluster.quorate_nodes, *cluster.responding_nodes)
+        lists = (node[GUEST_CONFIGS].ha for node in readers if node.has(GUEST_CONFIGS))
         resources = Seen.first_read("the HA resources", lists).or_none
         self.problem = self.problem or ("its HA resources could not be read" if resources is None else "")
         by_ha = {resource.vmid for resource in resources or () if (resource.state or "started") in _RUNNING_HA_STATES}
         holds = {vmid: guest for vmid, guest in (held or {}).items() if guest.complete and not guest.released}
         self.by_vmid = {vmid: SiteGuest(vmid, "", (), tuple(nodes), False, None) for vmid, nodes in running.items()}
         self._by_identity: dict[str, list[int]] = {}
-        started, restored = _last_tasks(facts, _START_TASKS), _last_tasks(facts, _RESTORE_TASKS)
-        records = takeover_records(facts).or_else({})
+        started, restored = _last_tasks(cluster, _START_TASKS), _last_tasks(cluster, _RESTORE_TASKS)
+        records = takeover_records(cluster).or_else({})
         for guest in inventory.guests:
             if is_test_guest(guest):
                 self.by_vmid.pop(guest.vmid, None)
@@ -148,7 +148,7 @@ class SiteGuests:
                 nodes,
                 starts,
                 holds.get(guest.vmid),
-                takeover_of(facts, guest) if guest.vmid in records else None,
+                takeover_of(cluster, guest) if guest.vmid in records else None,
                 started.get(str(guest.vmid), 0),
                 restored.get(str(guest.vmid), 0),
             )
@@ -171,10 +171,10 @@ class SiteGuests:
         return found if same_vmid.identity and link.identity and differs else [*found, same_vmid]
 
 
-def _last_tasks(facts: Cluster, types: Sequence[str]) -> dict[str, int]:
+def _last_tasks(cluster: Cluster, types: Sequence[str]) -> dict[str, int]:
     """Return when each guest's last task of these *types* began, without the tasks that have failed."""
     times: dict[str, int] = {}
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         seen = node.get(TASK_HISTORY)
         for task in seen.value.tasks if seen and seen.or_none else ():
             if task.upid.type in types and (task.status is None or task.succeeded):
@@ -193,37 +193,37 @@ def _has_onboot(guest: Guest) -> bool:
 
 
 @cached_per_facts
-def guests_by_site(facts: Cluster) -> Mapping[str, SiteGuests]:
-    """Return the guests of each other cluster in *facts*."""
-    return {site.cluster: SiteGuests(site) for site in facts.other_clusters}
+def guests_by_site(cluster: Cluster) -> Mapping[str, SiteGuests]:
+    """Return the guests of each other cluster in *cluster*."""
+    return {site.cluster: SiteGuests(site) for site in cluster.other_clusters}
 
 
-def site_facts(facts: Cluster, site: str) -> Cluster | None:
+def site_facts(cluster: Cluster, site: str) -> Cluster | None:
     """Return the facts of the other cluster *site*; None if hosts.toml does not list it."""
-    return next((other for other in facts.other_clusters if other.cluster == site), None)
+    return next((other for other in cluster.other_clusters if other.cluster == site), None)
 
 
-def counterparts(facts: Cluster, link: SiteLink) -> list[SiteGuest]:
+def counterparts(cluster: Cluster, link: SiteLink) -> list[SiteGuest]:
     """Return the counterparts that the responding nodes of the other cluster show."""
-    guests = guests_by_site(facts).get(link.site)
+    guests = guests_by_site(cluster).get(link.site)
     return guests.counterparts(link) if guests else []
 
 
-def site_problem(facts: Cluster, site: str) -> str:
+def site_problem(cluster: Cluster, site: str) -> str:
     """Return why the guests of *site* are unknown although some of its nodes respond, or an empty string."""
-    other = site_facts(facts, site)
-    return guests_by_site(facts)[site].problem if other and other.responding_nodes else ""
+    other = site_facts(cluster, site)
+    return guests_by_site(cluster)[site].problem if other and other.responding_nodes else ""
 
 
-def takeover_records(facts: Cluster) -> Seen[Mapping[int, Takeover]]:
+def takeover_records(cluster: Cluster) -> Seen[Mapping[int, Takeover]]:
     """Return all records by VMID, including those of deleted guests."""
-    copies = (node[TAKEOVERS] for node in (*facts.quorate_nodes, *facts.responding_nodes))
+    copies = (node[TAKEOVERS] for node in (*cluster.quorate_nodes, *cluster.responding_nodes))
     return Seen.derived("the record of takeovers", next((copy.value for copy in copies if copy.is_read), None))
 
 
-def takeover_of(facts: Cluster, guest: Guest) -> Takeover | None:
+def takeover_of(cluster: Cluster, guest: Guest) -> Takeover | None:
     """Return the record of *guest*. The record of an earlier guest with its VMID does not count."""
-    record = takeover_records(facts).or_else({}).get(guest.vmid)
+    record = takeover_records(cluster).or_else({}).get(guest.vmid)
     if record is None or guest.conf is None:
         return record
     identity = guest_identity(guest.type, guest.conf)
@@ -232,25 +232,25 @@ def takeover_of(facts: Cluster, guest: Guest) -> Takeover | None:
     return record if has_same_name or set(record.identity) & set(identity) else None
 
 
-def site_held_for(facts: Cluster, vmid: int) -> str:
+def site_held_for(cluster: Cluster, vmid: int) -> str:
     """Return the cluster for which a guest is held; empty if there is none."""
-    held = held_guests(facts).or_else({}).get(vmid)
+    held = held_guests(cluster).or_else({}).get(vmid)
     return held.site if held else ""
 
 
-def require_not_held(facts: Cluster, vmid: int) -> None:
-    """Raise Refused if a guest is or may be held for another cluster. *facts* must hold HELD_GUESTS."""
-    if not held_guests(facts).is_read:
+def require_not_held(cluster: Cluster, vmid: int) -> None:
+    """Raise Refused if a guest is or may be held for another cluster. The facts must hold HELD_GUESTS."""
+    if not held_guests(cluster).is_read:
         raise Refused(UNREAD_HOLDS, hint=suggest(TaskCall("cluster.check")))
-    if site := site_held_for(facts, vmid):
+    if site := site_held_for(cluster, vmid):
         step = pvefleet_step("check that cluster and release the guest", TaskCall("guest.start", vmid))
         raise Refused(f"guest {vmid} is held for cluster {site}, which may run it", hint=step)
 
 
-def link_of(facts: Cluster, guest: Guest) -> SiteLink | None:
+def link_of(cluster: Cluster, guest: Guest) -> SiteLink | None:
     """Return the link of a guest that is held for another cluster, or was taken over from one."""
-    record = takeover_of(facts, guest)
-    if not (site := site_held_for(facts, guest.vmid) or (record.source if record else "")):
+    record = takeover_of(cluster, guest)
+    if not (site := site_held_for(cluster, guest.vmid) or (record.source if record else "")):
         return None
     identity = guest_identity(guest.type, guest.conf) if guest.conf else ()
     if record and record.source == site:
@@ -263,24 +263,24 @@ def unknown_site_finding(site: str) -> Finding:
     return SITE_UNKNOWN.finding(site, f"cluster {site} is not defined in hosts.toml")
 
 
-def start_findings(facts: Cluster, links: Sequence[SiteLink]) -> Iterator[Finding]:
-    """Yield the findings that forbid starting the linked guests here. *facts* must hold their other clusters."""
+def start_findings(cluster: Cluster, links: Sequence[SiteLink]) -> Iterator[Finding]:
+    """Yield the findings that forbid starting the linked guests here. The facts must hold their other clusters."""
     for site in dict.fromkeys(link.site for link in links):
-        if (other := site_facts(facts, site)) is None:
+        if (other := site_facts(cluster, site)) is None:
             yield unknown_site_finding(site)
             continue
         yield from (finding for proof in other.proofs for finding in proof.findings)
-        if problem := site_problem(facts, site) or _unchecked_node(other):
+        if problem := site_problem(cluster, site) or _unchecked_node(other):
             yield COUNTERPART_MAY_RUN.finding(site, f"cannot check the guests of {site}: {problem}", fix=_CHECK_SITE)
-        found = (guest for link in links if link.site == site for guest in counterparts(facts, link))
-        if states := {guest.vmid: state for guest in found if (state := _unsafe_state(guest, facts.cluster))}:
+        found = (guest for link in links if link.site == site for guest in counterparts(cluster, link))
+        if states := {guest.vmid: state for guest in found if (state := _unsafe_state(guest, cluster.name))}:
             vmids = sorted(states)
             yield COUNTERPART_MAY_RUN.finding(
                 site,
                 f"{site} has not stopped and held {format_vmids(vmids)}",
                 [f"guest {vmid} {states[vmid]}" for vmid in vmids],
                 guests=selector_for(vmids),
-                here=facts.cluster,
+                here=cluster.name,
             )
 
 
@@ -300,31 +300,31 @@ def _unsafe_state(guest: SiteGuest, here: str) -> str:
     return "" if guest.held_for == here else f"is not held for {here}"
 
 
-def other_site_cannot_run(facts: Cluster, *, link: SiteLink) -> Verdict:
+def other_site_cannot_run(cluster: Cluster, *, link: SiteLink) -> Verdict:
     """Check that the other cluster is confirmed off, or has stopped and held the guest's counterpart."""
-    if (finding := next(start_findings(facts, (link,)), None)) is None:
+    if (finding := next(start_findings(cluster, (link,)), None)) is None:
         return MET
-    other = site_facts(facts, link.site)
-    is_unsafe = finding.code == COUNTERPART_MAY_RUN and not site_problem(facts, link.site)
+    other = site_facts(cluster, link.site)
+    is_unsafe = finding.code == COUNTERPART_MAY_RUN and not site_problem(cluster, link.site)
     is_known = is_unsafe or other is None or any(proof.alive for proof in other.proofs)
     return failed_permanently(finding.message) if is_known else unmet(finding.message)
 
 
-def stopped_at(facts: Cluster, link: SiteLink) -> int | None:
+def stopped_at(cluster: Cluster, link: SiteLink) -> int | None:
     """Return when the counterpart was shut down and held; None if it is not, or has not run since its restore.
 
     If the shutdown was not confirmed or the guest was started in spite of its hold, it may have run until now.
     """
-    now = int(datetime.fromisoformat(facts.taken_at).timestamp())
-    stopped = (guest for guest in counterparts(facts, link) if not (guest.running_on or guest.is_unused_copy))
+    now = int(datetime.fromisoformat(cluster.taken_at).timestamp())
+    stopped = (guest for guest in counterparts(cluster, link) if not (guest.running_on or guest.is_unused_copy))
     holds = (guest.held for guest in stopped if guest.held and guest.held.site)
     return max((now if held.from_backup else held.data_time or now for held in holds), default=None)
 
 
-def newer_data_findings(facts: Cluster, data_times: Mapping[SiteLink, int]) -> Iterator[Finding]:
+def newer_data_findings(cluster: Cluster, data_times: Mapping[SiteLink, int]) -> Iterator[Finding]:
     """Yield a finding for each cluster whose counterparts have run after the time of the data that would run here."""
     for site in dict.fromkeys(link.site for link in data_times):
-        stops = {link: stop for link in data_times if link.site == site and (stop := stopped_at(facts, link))}
+        stops = {link: stop for link in data_times if link.site == site and (stop := stopped_at(cluster, link))}
         if newer := {link: stop for link, stop in stops.items() if stop > data_times[link]}:
             vmids = sorted(link.vmid for link in newer)
             evidence = [

@@ -57,15 +57,15 @@ class RestorePoints:
 
 
 @cached_per_facts
-def restore_points(facts: Cluster, scope: BackupScope = RESTORE_POINTS) -> RestorePoints:
-    """Merge the nodes' listings of the section *scope*, which *facts* must hold."""
-    peers, nodes = facts.membership.peers, cluster_nodes(facts)
+def restore_points(cluster: Cluster, scope: BackupScope = RESTORE_POINTS) -> RestorePoints:
+    """Merge the nodes' listings of the section *scope*, which the facts must hold."""
+    peers, nodes = cluster.membership.peers, cluster_nodes(cluster)
     storages = {node.name: value for node in nodes if (value := node[scope].or_none)}
     listings = [(name, listing) for name, value in storages.items() for listing in value.listings]
     complete = {listing.storage: listing for _, listing in listings if listing.backups is not None}
     listings = [(name, complete.get(own.storage, own) if own.is_delegated else own) for name, own in listings]
     delegated = {storage for value in storages.values() for storage in value.delegated}
-    known = {name for node in facts.nodes for name in (node.name, node.pve_name)}
+    known = {name for node in cluster.nodes for name in (node.name, node.pve_name)}
     unlisted = [_node_gap(peer.name, "the node is not in hosts.toml") for peer in peers if peer.name not in known]
     undated: dict[str, tuple[str, int, str]] = {}
     for name, listing in listings:
@@ -81,16 +81,16 @@ def restore_points(facts: Cluster, scope: BackupScope = RESTORE_POINTS) -> Resto
     )
 
 
-def cluster_nodes(facts: Cluster) -> list[ClusterNode]:
+def cluster_nodes(cluster: Cluster) -> list[ClusterNode]:
     """Return all nodes except those outside the cluster, where a VMID denotes another guest."""
-    outside = facts.outside_hosts if facts.membership.peers else {}
-    return [node for node in facts.nodes if node.name not in outside]
+    outside = cluster.outside_hosts if cluster.membership.peers else {}
+    return [node for node in cluster.nodes if node.name not in outside]
 
 
-def has_unlisted_server(facts: Cluster) -> bool:
+def has_unlisted_server(cluster: Cluster) -> bool:
     """Check whether a node can read a backup server whose listing it has left to a node that did not provide it."""
     listings = [
-        listing for node in facts.nodes if (value := node[RESTORE_POINTS].or_none) for listing in value.listings
+        listing for node in cluster.nodes if (value := node[RESTORE_POINTS].or_none) for listing in value.listings
     ]
     complete = {listing.storage for listing in listings if listing.backups is not None}
     return any(listing.is_delegated and listing.storage not in complete for listing in listings)

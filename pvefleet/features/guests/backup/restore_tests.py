@@ -43,22 +43,24 @@ def guest_identity(kind: str, conf: GuestConf) -> tuple[str, ...]:
 
 
 @cached_per_facts
-def recorded_tests(facts: Cluster) -> TrialRecords | None:
+def recorded_tests(cluster: Cluster) -> TrialRecords | None:
     """Return the records according to a quorate node, or else any node; None if no node could read them."""
     copies = (
-        seen.or_none for node in (*facts.quorate_nodes, *facts.responding_nodes) if (seen := node.get(RESTORE_TESTS))
+        seen.or_none
+        for node in (*cluster.quorate_nodes, *cluster.responding_nodes)
+        if (seen := node.get(RESTORE_TESTS))
     )
     return next((records for records in copies if records is not None), None)
 
 
-def last_conclusive_test(facts: Cluster, guest: Guest) -> TrialResult | None:
+def last_conclusive_test(cluster: Cluster, guest: Guest) -> TrialResult | None:
     """Return the guest's newest passed or failed test. The test of an earlier guest with its VMID does not count."""
-    return last_test_of_config(facts, guest.vmid, guest.type, guest.conf) if guest.conf else None
+    return last_test_of_config(cluster, guest.vmid, guest.type, guest.conf) if guest.conf else None
 
 
-def last_test_of_config(facts: Cluster, vmid: int, kind: str, conf: GuestConf) -> TrialResult | None:
+def last_test_of_config(cluster: Cluster, vmid: int, kind: str, conf: GuestConf) -> TrialResult | None:
     """Return the newest passed or failed test of the guest with this configuration, which need not exist here."""
-    records = recorded_tests(facts)
+    records = recorded_tests(cluster)
     if records is None or vmid not in records.results:
         return None
     identity = set(guest_identity(kind, conf))
@@ -66,9 +68,9 @@ def last_test_of_config(facts: Cluster, vmid: int, kind: str, conf: GuestConf) -
     return next((result for result in results if result.outcome is not TrialOutcome.ABORTED), None)
 
 
-def leftover_test_findings(facts: Cluster) -> Iterator[Finding]:
+def leftover_test_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node whose cleanup timer has failed to remove a test guest, or is not running."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         seen = node.get(ACTIVE_RESTORE_TEST)
         if seen and (test := seen.or_none) and (test.problem or not test.timer_active):
             reason = test.problem or "its cleanup timer is not running"

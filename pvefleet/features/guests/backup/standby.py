@@ -106,16 +106,16 @@ class InstancePair:
         return None
 
 
-def _has_history_since(facts: Cluster, time: int) -> bool:
-    histories = (seen.or_none if (seen := node.get(TASK_HISTORY)) else None for node in facts.nodes)
+def _has_history_since(cluster: Cluster, time: int) -> bool:
+    histories = (seen.or_none if (seen := node.get(TASK_HISTORY)) else None for node in cluster.nodes)
     return all(history is not None and history.complete_since <= time for history in histories)
 
 
-def _was_down(facts: Cluster, *, after: int) -> bool:
+def _was_down(cluster: Cluster, *, after: int) -> bool:
     """Check whether a cluster still awaits its start after a shutdown, or all its nodes have booted *after* a time."""
-    machines = [node.machine.or_none for node in facts.responding_nodes]
+    machines = [node.machine.or_none for node in cluster.responding_nodes]
     has_booted = all(machine is not None and machine.clock - machine.uptime > after for machine in machines)
-    return is_start_pending(facts) or (bool(after) and has_booted)
+    return is_start_pending(cluster) or (bool(after) and has_booted)
 
 
 def _is_copy_of(guest: SiteGuest, site: str, other: SiteGuest) -> bool:
@@ -125,31 +125,31 @@ def _is_copy_of(guest: SiteGuest, site: str, other: SiteGuest) -> bool:
     return other.takeover is None or other.takeover.taken < guest.takeover.taken
 
 
-def pair_of(facts: Cluster, own: SiteGuest, site: Cluster, other: SiteGuest) -> InstancePair:
+def pair_of(cluster: Cluster, own: SiteGuest, site: Cluster, other: SiteGuest) -> InstancePair:
     """Return the pair of a guest of this cluster and its counterpart on *site*."""
     is_restored = own.held is not None and own.held.from_backup and not other.takeover
     if _is_copy_of(own, site.cluster, other) or is_restored:
-        return InstancePair(site, other, facts, own)
-    return InstancePair(facts, own, site, other)
+        return InstancePair(site, other, cluster, own)
+    return InstancePair(cluster, own, site, other)
 
 
 @cached_per_facts
-def standby_pairs(facts: Cluster) -> tuple[InstancePair, ...]:
+def standby_pairs(cluster: Cluster) -> tuple[InstancePair, ...]:
     """Return a pair for each copy of this cluster's guests on a declared standby."""
-    if not facts.standbys:
+    if not cluster.standbys:
         return ()
-    own, sites = SiteGuests(facts), other_site.guests_by_site(facts)
+    own, sites = SiteGuests(cluster), other_site.guests_by_site(cluster)
     by_name: dict[str, list[SiteGuest]] = {}
     for guest in own.by_vmid.values():
         by_name.setdefault(guest.name, []).append(guest)
     pairs = (
-        pair_of(facts, original, site, copy)
-        for site in facts.other_clusters
-        if site.cluster in facts.standbys
+        pair_of(cluster, original, site, copy)
+        for site in cluster.other_clusters
+        if site.cluster in cluster.standbys
         for copy in sites[site.cluster].by_vmid.values()
-        for original in _originals(facts.cluster, own, by_name, copy)
+        for original in _originals(cluster.name, own, by_name, copy)
     )
-    return tuple(pair for pair in pairs if pair.home is facts)
+    return tuple(pair for pair in pairs if pair.home is cluster)
 
 
 def _originals(here: str, own: SiteGuests, by_name: Mapping[str, list[SiteGuest]], copy: SiteGuest) -> list[SiteGuest]:
@@ -166,58 +166,58 @@ def _originals(here: str, own: SiteGuests, by_name: Mapping[str, list[SiteGuest]
     return [guest for guest in candidates if guest in same or not (guest.identity and copy.identity)]
 
 
-def second_instances(facts: Cluster) -> tuple[InstancePair, ...]:
+def second_instances(cluster: Cluster) -> tuple[InstancePair, ...]:
     """Return the pairs whose copy runs, would start, or has newer data."""
-    return tuple(pair for pair in standby_pairs(facts) if pair.copy.is_active or pair.copy_is_newer)
+    return tuple(pair for pair in standby_pairs(cluster) if pair.copy.is_active or pair.copy_is_newer)
 
 
-def unread_standbys(facts: Cluster) -> Mapping[str, str]:
+def unread_standbys(cluster: Cluster) -> Mapping[str, str]:
     """Return why the guests of a declared standby are not fully known, by its name."""
-    return {name: reason for name in facts.standbys if (reason := _why_unread(facts, name))}
+    return {name: reason for name in cluster.standbys if (reason := _why_unread(cluster, name))}
 
 
-def _why_unread(facts: Cluster, name: str) -> str:
-    site = other_site.site_facts(facts, name)
+def _why_unread(cluster: Cluster, name: str) -> str:
+    site = other_site.site_facts(cluster, name)
     if site is None:
         return "its login would prompt"
     if unread := [node.name for node in site.nodes if not node.responded]:
         return f"{listed(unread)} could not be read"
     if not other_site.takeover_records(site).is_read:
         return "its takeover records could not be read"
-    return other_site.site_problem(facts, name)
+    return other_site.site_problem(cluster, name)
 
 
-def unread_findings(facts: Cluster, *, as_note: bool = False) -> Iterator[Finding]:
+def unread_findings(cluster: Cluster, *, as_note: bool = False) -> Iterator[Finding]:
     """Yield a risk that can be accepted, or only a note, for each standby that could not be read."""
     kind = STANDBY_NOT_READ if as_note else STANDBY_NOT_CHECKED
-    for name, reason in unread_standbys(facts).items():
+    for name, reason in unread_standbys(cluster).items():
         yield kind.finding(name, f"it is unknown whether the standby {name} has taken over guests: {reason}")
 
 
-def undeclared_findings(facts: Cluster, names: Iterable[str]) -> Iterator[Finding]:
+def undeclared_findings(cluster: Cluster, names: Iterable[str]) -> Iterator[Finding]:
     """Yield a risk for each of the standbys *names* that cannot be read, because hosts.toml does not declare it."""
     for name in names:
-        if name not in facts.standbys:
+        if name not in cluster.standbys:
             message = f"it is unknown whether the standby {name} has taken over guests: no hosts.toml here declares it"
             yield STANDBY_NOT_CHECKED.finding(name, message, fix=(STANDBY_NOT_CHECKED.fix[0], _START_ELSEWHERE))
 
 
-def start_findings(facts: Cluster, vmids: Collection[int], *, unread_is_note: bool = False) -> Iterator[Finding]:
+def start_findings(cluster: Cluster, vmids: Collection[int], *, unread_is_note: bool = False) -> Iterator[Finding]:
     """Yield why the standbys forbid a start of these guests. A guest that is held for the standby is not covered."""
     if not vmids:
         return
     wanted = set(vmids)
     pairs = [
         pair
-        for pair in second_instances(facts)
+        for pair in second_instances(cluster)
         if pair.original.vmid in wanted and pair.original.identity and pair.original.held_for != pair.standby.cluster
     ]
-    yield from both_sites_findings(facts, [pair for pair in pairs if pair.copy.is_active])
+    yield from both_sites_findings(cluster, [pair for pair in pairs if pair.copy.is_active])
     yield from newer_copy_findings([pair for pair in pairs if not pair.copy.is_active])
-    yield from unread_findings(facts, as_note=unread_is_note)
+    yield from unread_findings(cluster, as_note=unread_is_note)
 
 
-def both_sites_findings(facts: Cluster, pairs: Iterable[InstancePair]) -> Iterator[Finding]:
+def both_sites_findings(cluster: Cluster, pairs: Iterable[InstancePair]) -> Iterator[Finding]:
     """Yield the critical findings for guests that would run at both sites. The fix stops the outdated instances."""
     groups: dict[tuple[str, str, str], list[InstancePair]] = {}
     for pair in pairs:
@@ -226,10 +226,10 @@ def both_sites_findings(facts: Cluster, pairs: Iterable[InstancePair]) -> Iterat
         groups.setdefault((pair.home.cluster, pair.standby.cluster, stopping), []).append(pair)
     for (home, standby, stopping), group in groups.items():
         originals, copies = [pair.original.vmid for pair in group], [pair.copy.vmid for pair in group]
-        own, other = (originals, standby) if home == facts.cluster else (copies, home)
+        own, other = (originals, standby) if home == cluster.name else (copies, home)
         yield ACTIVE_AT_BOTH_SITES.finding(
             stopping or other,
-            f"running or set to start on both {facts.cluster} and {other}: {format_vmids(sorted(set(own)))}",
+            f"running or set to start on both {cluster.name} and {other}: {format_vmids(sorted(set(own)))}",
             [f"{_activity(pair.original, pair.home)}; {_activity(pair.copy, pair.standby)}" for pair in group],
             fix=() if stopping else _CHOOSE_INSTANCE,
             affected=sorted(set(own)),

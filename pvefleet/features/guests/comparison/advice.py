@@ -24,31 +24,31 @@ _DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
 _ON_OTHER_NODE = (Difference.DISK_ON_OTHER_NODE, Difference.NEWER_DISK)
 
 
-def fix_for(facts: Cluster, comparison: Comparison, vmid: int) -> Fix:
+def fix_for(cluster: Cluster, comparison: Comparison, vmid: int) -> Fix:
     """Return the way to the newest data of a VMID whose volumes or backups are unexplained."""
-    guest, point = facts.guests_by_vmid.get(vmid), newer_backup(facts, vmid)
+    guest, point = cluster.guests_by_vmid.get(vmid), newer_backup(cluster, vmid)
     found = [discrepancy for discrepancy in comparison.of(vmid) if discrepancy.volume]
-    if guest and (node := _node_that_ran_last(facts, comparison, guest)):
-        if guest.ha_managed.is_yes and not awaits_verification(facts, vmid):
+    if guest and (node := _node_that_ran_last(cluster, comparison, guest)):
+        if guest.ha_managed.is_yes and not awaits_verification(cluster, vmid):
             # HA has moved the configuration, and must not find it on another node.
             return (pvefleet_step("List the recovery options", TaskCall("ha.recover", vmid, "--plan")),)
-        return move_config(facts, guest, node)
+        return move_config(cluster, guest, node)
     if found[0].kind is Difference.ONLY_BACKUPS:
         return (pvefleet_step("restore the guest", TaskCall("guest.restore", vmid), condition=NOT_DESTROYED),)
-    if comparison.archives is None and (guest is None or is_from_rebuild(facts, vmid)):
+    if comparison.archives is None and (guest is None or is_from_rebuild(cluster, vmid)):
         text = "Compare the volumes with the configuration in the newest backup"
         return (pvefleet_step(text, TaskCall("node.restore", guest.node if guest else found[0].node)),)
     seen = (comparison.archives or {}).get(point.volid) if point else None
     fix: Fix = ()
     if point and seen and seen.or_none:
         if guest:
-            fix = _attach_disks(facts, comparison, guest, point, seen.value)
+            fix = _attach_disks(cluster, comparison, guest, point, seen.value)
         else:
-            fix = _create_config(facts, comparison.volumes.get(vmid, ()), point, seen.value)
+            fix = _create_config(cluster, comparison.volumes.get(vmid, ()), point, seen.value)
     return fix or _decide_manually(comparison, vmid, guest, point)
 
 
-def _node_that_ran_last(facts: Cluster, comparison: Comparison, guest: Guest) -> str:
+def _node_that_ran_last(cluster: Cluster, comparison: Comparison, guest: Guest) -> str:
     """Return the only other node with data of the guest, if the guest's own node has no local data of its own."""
     found = comparison.of(guest.vmid)
     nodes = {discrepancy.node for discrepancy in found if discrepancy.volume and discrepancy.kind in _ON_OTHER_NODE}
@@ -59,44 +59,44 @@ def _node_that_ran_last(facts: Cluster, comparison: Comparison, guest: Guest) ->
         return ""
     # The move must not leave a disk behind that only the guest's node has.
     there = {volume.key for volume in local if volume.node in nodes}
-    has_left = bool(own or disks.missing_disks(facts, guest, comparison.volumes[guest.vmid]))
+    has_left = bool(own or disks.missing_disks(cluster, guest, comparison.volumes[guest.vmid]))
     return nodes.pop() if has_left and there.issuperset(volume.key for volume in own) else ""
 
 
-def move_config(facts: Cluster, guest: Guest, node: str) -> Fix:
+def move_config(cluster: Cluster, guest: Guest, node: str) -> Fix:
     """Return the fix for a guest whose configuration is on another node than *node*, on which it last ran."""
-    owner = facts.find_node(guest.node)
+    owner = cluster.find_node(guest.node)
     directory = _DIRECTORIES[guest.type]
     file = f"/etc/pve/nodes/{owner.pve_name if owner else guest.node}/{directory}/{guest.vmid}.conf"
     command = shlex.join(("mv", "-n", file, f"/etc/pve/local/{directory}/"))
     return (
         remark(f"The guest last ran on {node}"),
         native_step(f"Move its configuration on {node}", command, node=node),
-        _continue_on(facts, guest.vmid, node),
+        _continue_on(cluster, guest.vmid, node),
     )
 
 
-def _continue_on(facts: Cluster, vmid: int, node: str) -> NextStep:
-    if awaits_verification(facts, vmid):
+def _continue_on(cluster: Cluster, vmid: int, node: str) -> NextStep:
+    if awaits_verification(cluster, vmid):
         return pvefleet_step("Then verify and release the guest", TaskCall("node.restore", node))
     return pvefleet_step("Then start the guest", TaskCall("guest.start", vmid))
 
 
 def _attach_disks(
-    facts: Cluster, comparison: Comparison, guest: Guest, point: RestorePoint, archive: ArchiveConfig
+    cluster: Cluster, comparison: Comparison, guest: Guest, point: RestorePoint, archive: ArchiveConfig
 ) -> Fix:
     """Return the fix that gives the guest the disks of its newer backup, if that explains every volume."""
     if guest.conf is None or disks.is_other_guest(guest, archive):
         return ()
-    storages, volumes = disks.storages_of(facts), comparison.volumes.get(guest.vmid, ())
+    storages, volumes = disks.storages_of(cluster), comparison.volumes.get(guest.vmid, ())
     unexplained = {(found.node, found.volume) for found in comparison.of(guest.vmid)}
     surplus = [volume for volume in volumes if (volume.node, volume.volid) in unexplained]
-    changed = disks.changed_disks(facts, guest.conf, archive)
+    changed = disks.changed_disks(cluster, guest.conf, archive)
     if undefined := sorted({disk.storage for disk in changed} - storages.keys()):
         text = f"Add storage {listed(undefined)} to the cluster; the configuration backup is older than that storage"
-        return (manual_step(text), _continue_on(facts, guest.vmid, guest.node))
+        return (manual_step(text), _continue_on(cluster, guest.vmid, guest.node))
     if not surplus:
-        existing, complete = {volume.key for volume in volumes}, list_volumes(facts).complete
+        existing, complete = {volume.key for volume in volumes}, list_volumes(cluster).complete
         is_searched = all((guest.node, disk.storage) in complete for disk in changed)
         if is_searched and existing.isdisjoint(
             volume_key(disk.volume, storages) for disk in disks.volume_disks(archive)
@@ -116,21 +116,23 @@ def _attach_disks(
     return (
         *([shutdown] if guest.vmid in comparison.instances else []),
         native_step(f"Attach the disks as in the newer backup, on {guest.node}", command, node=guest.node),
-        _continue_on(facts, guest.vmid, guest.node),
+        _continue_on(cluster, guest.vmid, guest.node),
         _show_config("To compare the other settings", point),
     )
 
 
-def _create_config(facts: Cluster, volumes: Sequence[GuestVolume], point: RestorePoint, archive: ArchiveConfig) -> Fix:
+def _create_config(
+    cluster: Cluster, volumes: Sequence[GuestVolume], point: RestorePoint, archive: ArchiveConfig
+) -> Fix:
     """Return the fix that takes the configuration from the backup, if it has exactly the volumes that exist."""
     local = [volume for volume in volumes if not volume.is_shared]
     nodes = {volume.node for volume in local if not volume.is_unchanged_replica}
     newest = max(local, key=lambda volume: volume.replicated_at, default=None)
     node = min(nodes, default=newest.node if newest else point.nodes[0])
-    wanted = {volume_key(disk.volume, disks.storages_of(facts)) for disk in disks.volume_disks(archive)}
+    wanted = {volume_key(disk.volume, disks.storages_of(cluster)) for disk in disks.volume_disks(archive)}
     if len(nodes) > 1 or wanted != {volume.key for volume in volumes if volume.is_visible_on(node)}:
         return ()
-    file = shlex.quote(f"/etc/pve/nodes/{facts.node(node).pve_name}/{_DIRECTORIES[archive.type]}/{point.vmid}.conf")
+    file = shlex.quote(f"/etc/pve/nodes/{cluster.node(node).pve_name}/{_DIRECTORIES[archive.type]}/{point.vmid}.conf")
     extract = shlex.join(("pvesm", "extractconfig", point.volid))
     # The first extraction keeps a failure from leaving an empty file. pmxcfs refuses a second file for a VMID.
     command = f"test ! -e {file} && {extract} >/dev/null && {extract} | grep -v '^#qmdump#' >{file}"
@@ -138,7 +140,7 @@ def _create_config(facts: Cluster, volumes: Sequence[GuestVolume], point: Restor
     return (
         remark("The volumes are newer than the backup"),
         native_step(f"Take only the configuration from the backup, on {reader}", command, node=reader),
-        _continue_on(facts, point.vmid, node),
+        _continue_on(cluster, point.vmid, node),
     )
 
 

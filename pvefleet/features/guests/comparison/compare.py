@@ -41,38 +41,38 @@ READS = VOLUME_READS | {BACKUP_LIST}
 """The sections for the whole comparison. Listing the backups is too slow for a gate."""
 
 
-def compare_with_config(facts: Cluster, *, archives: Archives | None = None) -> Comparison:
+def compare_with_config(cluster: Cluster, *, archives: Archives | None = None) -> Comparison:
     """Return what the guest configurations do not explain, and what could not be read.
 
     Args:
         archives: the configurations inside :func:`backups_to_read`, if the caller has read them.
     """
-    found = _without_archives(facts)
+    found = _without_archives(cluster)
     if archives is None:
         return found
-    by_vmid = _by_vmid([*found.discrepancies, *_compare_archives(facts, archives)])
+    by_vmid = _by_vmid([*found.discrepancies, *_compare_archives(cluster, archives)])
     return replace(found, by_vmid=by_vmid, archives=archives)
 
 
-def backups_to_read(facts: Cluster) -> list[RestorePoint]:
-    """Return the backups whose configuration is newer than that in /etc/pve. *facts* must hold READS."""
-    guests = facts.guests_by_vmid
-    vmids = (vmid for vmid in listed_backups(facts).by_vmid if vmid not in guests or is_from_rebuild(facts, vmid))
-    return [point for vmid in vmids if (point := newer_backup(facts, vmid))]
+def backups_to_read(cluster: Cluster) -> list[RestorePoint]:
+    """Return the backups whose configuration is newer than that in /etc/pve. The facts must hold READS."""
+    guests = cluster.guests_by_vmid
+    vmids = (vmid for vmid in listed_backups(cluster).by_vmid if vmid not in guests or is_from_rebuild(cluster, vmid))
+    return [point for vmid in vmids if (point := newer_backup(cluster, vmid))]
 
 
 @cached_per_facts
-def _without_archives(facts: Cluster) -> Comparison:
-    has_volumes = all(GUEST_VOLUMES in node.sections for node in facts.nodes)
-    listing = list_volumes(facts) if has_volumes else VolumeListing({}, ())
-    doubts = [*_unread_nodes(facts), *_unread_configs(facts), *listing.doubts]
-    for name, reason in standby.unread_standbys(facts).items():
+def _without_archives(cluster: Cluster) -> Comparison:
+    has_volumes = all(GUEST_VOLUMES in node.sections for node in cluster.nodes)
+    listing = list_volumes(cluster) if has_volumes else VolumeListing({}, ())
+    doubts = [*_unread_nodes(cluster), *_unread_configs(cluster), *listing.doubts]
+    for name, reason in standby.unread_standbys(cluster).items():
         doubts.append(Doubt(name, f"the standby {name} was not compared: {reason}", cluster=name))
     unread = {doubt.subject for doubt in doubts}
-    gaps = (Doubt(gap.storage or gap.node, gap.reason, gap.node) for gap in listed_backups(facts).gaps)
+    gaps = (Doubt(gap.storage or gap.node, gap.reason, gap.node) for gap in listed_backups(cluster).gaps)
     doubts += (gap for gap in gaps if gap.subject not in unread)
-    discrepancies = [*_second_instances(facts), *(_compare_data(facts, listing) if has_volumes else ())]
-    return Comparison(_by_vmid(discrepancies), tuple(doubts), _instances(facts), listing.by_vmid)
+    discrepancies = [*_second_instances(cluster), *(_compare_data(cluster, listing) if has_volumes else ())]
+    return Comparison(_by_vmid(discrepancies), tuple(doubts), _instances(cluster), listing.by_vmid)
 
 
 def _by_vmid(discrepancies: list[Discrepancy]) -> Mapping[int, tuple[Discrepancy, ...]]:
@@ -82,62 +82,64 @@ def _by_vmid(discrepancies: list[Discrepancy]) -> Mapping[int, tuple[Discrepancy
     return {vmid: tuple(by_vmid[vmid]) for vmid in sorted(by_vmid)}
 
 
-def _compare_data(facts: Cluster, listing: VolumeListing) -> Iterator[Discrepancy]:
-    if not facts.guest_inventory.known:
+def _compare_data(cluster: Cluster, listing: VolumeListing) -> Iterator[Discrepancy]:
+    if not cluster.guest_inventory.known:
         return
-    guests, held = facts.guests_by_vmid, held_guests(facts).or_else({})
-    for vmid in {*listing.by_vmid, *listed_backups(facts).by_vmid}:
+    guests, held = cluster.guests_by_vmid, held_guests(cluster).or_else({})
+    for vmid in {*listing.by_vmid, *listed_backups(cluster).by_vmid}:
         guest, volumes = guests.get(vmid), listing.by_vmid.get(vmid, ())
-        if vmid in held and not (held[vmid].released or held[vmid].site or awaits_verification(facts, vmid)):
+        if vmid in held and not (held[vmid].released or held[vmid].site or awaits_verification(cluster, vmid)):
             continue  # An unfinished restore of the guest reports its own volumes.
         if guest is None:
-            yield from disks.data_without_config(facts, vmid, volumes)
+            yield from disks.data_without_config(cluster, vmid, volumes)
         # A task creates volumes before it records them.
         elif (
-            guest.conf and not guest.outside and (not guest.has_running_task.is_yes or awaits_verification(facts, vmid))
+            guest.conf
+            and not guest.outside
+            and (not guest.has_running_task.is_yes or awaits_verification(cluster, vmid))
         ):
-            yield from disks.unexplained_volumes(facts, guest, volumes)
+            yield from disks.unexplained_volumes(cluster, guest, volumes)
 
 
-def _compare_archives(facts: Cluster, archives: Archives) -> Iterator[Discrepancy]:
-    for point in backups_to_read(facts):
-        guest, seen = facts.guests_by_vmid.get(point.vmid), archives.get(point.volid)
+def _compare_archives(cluster: Cluster, archives: Archives) -> Iterator[Discrepancy]:
+    for point in backups_to_read(cluster):
+        guest, seen = cluster.guests_by_vmid.get(point.vmid), archives.get(point.volid)
         if guest is None or guest.conf is None:
             continue
         if seen and seen.or_none:
-            yield from disks.newer_config(facts, guest, guest.conf, point, seen.value)
+            yield from disks.newer_config(cluster, guest, guest.conf, point, seen.value)
         else:
             cause = f": {seen.problem.message}" if seen and seen.problem else ""
             reason = f"the configuration in the newer backup {point.volid} could not be read{cause}"
             yield Discrepancy(point.vmid, Difference.NEWER_CONFIG, reason, point.nodes[0], volume=point.volid)
 
 
-def _instances(facts: Cluster) -> Mapping[int, tuple[Instance, ...]]:
-    outside, found = facts.outside_hosts, dict[int, tuple[Instance, ...]]()
-    for node in facts.responding_nodes:
+def _instances(cluster: Cluster) -> Mapping[int, tuple[Instance, ...]]:
+    outside, found = cluster.outside_hosts, dict[int, tuple[Instance, ...]]()
+    for node in cluster.responding_nodes:
         processes = node.guest_processes.or_none
         for vmid in processes.with_process if processes else ():
             found[vmid] = (*found.get(vmid, ()), Instance(vmid, node.name, node.name in outside))
     return found
 
 
-def _second_instances(facts: Cluster) -> Iterator[Discrepancy]:
-    inventory, guests = facts.guest_inventory, facts.guests_by_vmid
+def _second_instances(cluster: Cluster) -> Iterator[Discrepancy]:
+    inventory, guests = cluster.guest_inventory, cluster.guests_by_vmid
     running = {(vmid, node) for vmid, nodes in inventory.running_twice for node in nodes}
     for vmid, node in sorted(running.union(inventory.running_unowned)):
         if vmid not in guests or guests[vmid].node != node:
             yield Discrepancy(vmid, Difference.SECOND_INSTANCE, f"guest {vmid} is running on {node}", node)
-    for pair in standby.second_instances(facts):
+    for pair in standby.second_instances(cluster):
         kind = Difference.SECOND_INSTANCE if pair.copy.is_active else Difference.NEWER_DISK
         yield Discrepancy(pair.original.vmid, kind, pair.description, cluster=pair.standby.cluster)
 
 
-def _unread_nodes(facts: Cluster) -> Iterator[Doubt]:
+def _unread_nodes(cluster: Cluster) -> Iterator[Doubt]:
     """Yield the nodes that may have a guest's volumes or run it, although no listing shows that."""
-    outside, peers = facts.outside_hosts, {peer.name for peer in facts.membership.peers}
-    for name in sorted(peers.difference(node.name for node in facts.nodes)):
+    outside, peers = cluster.outside_hosts, {peer.name for peer in cluster.membership.peers}
+    for name in sorted(peers.difference(node.name for node in cluster.nodes)):
         yield Doubt(name, f"{name} was not read, because it is not in hosts.toml", name)
-    for node in facts.nodes:
+    for node in cluster.nodes:
         if not node.responded:
             if node.name in peers or not peers:
                 yield Doubt(node.name, f"{node.name} is unreachable", node.name)
@@ -147,9 +149,9 @@ def _unread_nodes(facts: Cluster) -> Iterator[Doubt]:
             yield Doubt(node.name, f"the running guests on {node.name} could not be read", node.name)
 
 
-def _unread_configs(facts: Cluster) -> Iterator[Doubt]:
-    if not facts.guest_inventory.known:
+def _unread_configs(cluster: Cluster) -> Iterator[Doubt]:
+    if not cluster.guest_inventory.known:
         yield Doubt("/etc/pve", "the guests could not be listed")
-    seen = [found for node in facts.responding_nodes if (found := node.get(REBUILD))]
+    seen = [found for node in cluster.responding_nodes if (found := node.get(REBUILD))]
     if seen and all(found.problem for found in seen):
         yield Doubt("/etc/pve", f"{seen[0].source} could not be read")

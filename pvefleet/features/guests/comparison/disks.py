@@ -24,22 +24,22 @@ from pvefleet.model.guests.guest import Guest
 from pvefleet.model.replicas.volumes import disk_volumes, first_volume
 
 
-def storages_of(facts: Cluster) -> Mapping[str, Storage]:
+def storages_of(cluster: Cluster) -> Mapping[str, Storage]:
     """Return the storages by ID; none if storage.cfg was not read."""
-    return facts.storages.or_else({})
+    return cluster.storages.or_else({})
 
 
 @cached_per_facts
-def configured_keys(facts: Cluster, vmid: int) -> set[VolumeKey]:
+def configured_keys(cluster: Cluster, vmid: int) -> set[VolumeKey]:
     """Return the volumes that the configuration of a guest refers to."""
-    conf = facts.guests_by_vmid[vmid].conf
-    return referenced_keys(conf, storages_of(facts)) if conf else set()
+    conf = cluster.guests_by_vmid[vmid].conf
+    return referenced_keys(conf, storages_of(cluster)) if conf else set()
 
 
-def _is_in_use(facts: Cluster, volume: GuestVolume) -> bool:
+def _is_in_use(cluster: Cluster, volume: GuestVolume) -> bool:
     """Check whether any guest that can reach the volume refers to it."""
-    for user in users_of(facts, volume.volid):
-        keys = configured_keys(facts, user.vmid)
+    for user in users_of(cluster, volume.volid):
+        keys = configured_keys(cluster, user.vmid)
         # A path such as /dev/zvol/rpool/data/vm-100-disk-0 names no storage.
         is_referenced = volume.key in keys or all(key[-1] != volume.key[-1] for key in keys)
         if is_referenced and volume.is_visible_on(user.node):
@@ -54,27 +54,27 @@ def _is_contained(copy: GuestVolume, own: GuestVolume) -> bool:
     return copy.snapshots[-1] in own.snapshots or (copy.key == own.key and 0 < copy.replicated_at < own.replicated_at)
 
 
-def missing_disks(facts: Cluster, guest: Guest, volumes: Sequence[GuestVolume]) -> set[VolumeKey]:
+def missing_disks(cluster: Cluster, guest: Guest, volumes: Sequence[GuestVolume]) -> set[VolumeKey]:
     """Return the guest's attached disks that are known not to exist on its node."""
-    complete, volids = list_volumes(facts).complete, disk_volumes(guest.conf) if guest.conf else ()
+    complete, volids = list_volumes(cluster).complete, disk_volumes(guest.conf) if guest.conf else ()
     known = (volid for volid in volids if f"-{guest.vmid}-" in volid and (guest.node, volid.split(":")[0]) in complete)
     present = {volume.key for volume in volumes if volume.is_visible_on(guest.node)}
-    return {volume_key(volid, storages_of(facts)) for volid in known} - present
+    return {volume_key(volid, storages_of(cluster)) for volid in known} - present
 
 
-def unexplained_volumes(facts: Cluster, guest: Guest, volumes: Sequence[GuestVolume]) -> Iterator[Discrepancy]:
+def unexplained_volumes(cluster: Cluster, guest: Guest, volumes: Sequence[GuestVolume]) -> Iterator[Discrepancy]:
     """Yield a discrepancy for each of the guest's *volumes* that no configuration explains."""
-    is_held, jobs = awaits_verification(facts, guest.vmid), facts.replication.jobs_of(guest.vmid)
+    is_held, jobs = awaits_verification(cluster, guest.vmid), cluster.replication.jobs_of(guest.vmid)
     own = {volume.key: volume for volume in volumes if volume.is_visible_on(guest.node)}
     peers = {node for job in jobs for node in (job.source, job.target)}
     for volume in volumes:
-        if _is_in_use(facts, volume):
+        if _is_in_use(cluster, volume):
             continue
         # Two copies on the guest's node must not explain each other.
-        originals = [other for other in own.values() if volume not in own.values() or _is_in_use(facts, other)]
+        originals = [other for other in own.values() if volume not in own.values() or _is_in_use(cluster, other)]
         if any(_is_contained(volume, original) for original in originals):
             continue
-        is_configured = volume.key in configured_keys(facts, guest.vmid)
+        is_configured = volume.key in configured_keys(cluster, guest.vmid)
         if volume.is_visible_on(guest.node):
             kind, description = Difference.ADDITIONAL_DISK, f"{volume.place} is not in the configuration"
         elif not is_held and (volume.replicated_at or (is_configured and volume.snapshots and volume.node in peers)):
@@ -93,14 +93,14 @@ def unexplained_volumes(facts: Cluster, guest: Guest, volumes: Sequence[GuestVol
             kind, description = Difference.DISK_ON_OTHER_NODE, f"{volume.volid} also exists on {volume.node}"
         # The next replication deletes the replica of such a disk and, after a migration, the disk itself.
         is_endangered = kind is Difference.ADDITIONAL_DISK and bool(volume.replicated_at and jobs)
-        is_leftover = not (is_held or is_endangered or missing_disks(facts, guest, volumes))
+        is_leftover = not (is_held or is_endangered or missing_disks(cluster, guest, volumes))
         yield Discrepancy(guest.vmid, kind, description, volume.node, volume=volume.volid, is_leftover=is_leftover)
 
 
-def data_without_config(facts: Cluster, vmid: int, volumes: Sequence[GuestVolume]) -> Iterator[Discrepancy]:
+def data_without_config(cluster: Cluster, vmid: int, volumes: Sequence[GuestVolume]) -> Iterator[Discrepancy]:
     """Yield the volumes of a VMID that has no configuration, or else its newest backup."""
-    rebuild, newer = recent_rebuild(facts), newer_backup(facts, vmid)
-    unused = [volume for volume in volumes if not users_of(facts, volume.volid)]
+    rebuild, newer = recent_rebuild(cluster), newer_backup(cluster, vmid)
+    unused = [volume for volume in volumes if not users_of(cluster, volume.volid)]
     # A destroyed guest leaves its replicas behind. They matter only if they are the newest data of a lost guest.
     current = [
         volume
@@ -116,7 +116,7 @@ def data_without_config(facts: Cluster, vmid: int, volumes: Sequence[GuestVolume
         yield Discrepancy(
             vmid, Difference.ONLY_VOLUMES, description, volume.node, volume=volume.volid, is_leftover=not current
         )
-    points = listed_backups(facts).by_vmid.get(vmid, ())
+    points = listed_backups(cluster).by_vmid.get(vmid, ())
     if points and not current:
         point = newer or points[0]
         description = f"the backup {point.volid} belongs to no guest"
@@ -130,9 +130,9 @@ def volume_disks(archive: ArchiveConfig) -> list[ArchiveDisk]:
     return [disk for disk in archive.disks if disk.storage and disk.content is not DiskContent.CLOUD_INIT]
 
 
-def changed_disks(facts: Cluster, conf: GuestConf, archive: ArchiveConfig) -> list[ArchiveDisk]:
+def changed_disks(cluster: Cluster, conf: GuestConf, archive: ArchiveConfig) -> list[ArchiveDisk]:
     """Return the disks of a backup's configuration that *conf* has not attached, under any option."""
-    storages = storages_of(facts)
+    storages = storages_of(cluster)
     attached = {volume_key(volid, storages) for volid in disk_volumes(conf)}
     return [disk for disk in volume_disks(archive) if volume_key(disk.volume, storages) not in attached]
 
@@ -147,13 +147,13 @@ def is_other_guest(guest: Guest, archive: ArchiveConfig) -> bool:
 
 
 def newer_config(
-    facts: Cluster, guest: Guest, conf: GuestConf, point: RestorePoint, archive: ArchiveConfig
+    cluster: Cluster, guest: Guest, conf: GuestConf, point: RestorePoint, archive: ArchiveConfig
 ) -> Iterator[Discrepancy]:
     """Yield how the configuration in the newer backup *point* differs from *conf* in its identity or its disks."""
     descriptions = []
     if is_other_guest(guest, archive):
         descriptions.append(f"the newer backup {point.volid} is of another guest, {archive.name or 'without a name'}")
-    for disk in changed_disks(facts, conf, archive):
+    for disk in changed_disks(cluster, conf, archive):
         replaced = f", not {first_volume(value)}" if (value := conf.get(disk.key)) else ""
         descriptions.append(f"{disk.key} is {disk.volume} in the newer backup {point.volid}{replaced}")
     for description in descriptions:

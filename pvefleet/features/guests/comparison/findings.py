@@ -27,7 +27,7 @@ _MAX_EVIDENCE = 20
 
 
 def discrepancy_findings(
-    facts: Cluster, comparison: Comparison, vmids: Collection[int] | None = None
+    cluster: Cluster, comparison: Comparison, vmids: Collection[int] | None = None
 ) -> Iterator[Finding]:
     """Yield the findings about these VMIDs, or about all. Other clusters have findings of their own."""
     selected = [vmid for vmid in comparison.by_vmid if vmids is None or vmid in vmids]
@@ -37,24 +37,24 @@ def discrepancy_findings(
         if any(found.kind is Difference.SECOND_INSTANCE and not found.cluster for found in comparison.of(vmid))
     }
     if twice:
-        inventory = facts.guest_inventory
-        findings = guest_findings(facts, facts.membership, inventory, inventory.guests)
+        inventory = cluster.guest_inventory
+        findings = guest_findings(cluster, cluster.membership, inventory, inventory.guests)
         yield from (finding for finding in findings if finding.code in _INSTANCE_CODES and finding.subject in twice)
-    yield from filter(None, (data_finding(facts, comparison, vmid) for vmid in selected))
+    yield from filter(None, (data_finding(cluster, comparison, vmid) for vmid in selected))
 
 
-def data_finding(facts: Cluster, comparison: Comparison, vmid: int) -> Finding | None:
+def data_finding(cluster: Cluster, comparison: Comparison, vmid: int) -> Finding | None:
     """Return the finding for the unexplained volumes and backups of a VMID, if it has any."""
     found = [discrepancy for discrepancy in comparison.of(vmid) if discrepancy.volume]
     if not found:
         return None
-    if vmid in facts.guests_by_vmid:
+    if vmid in cluster.guests_by_vmid:
         kind, message = UNEXPLAINED_DISKS, f"the configuration of guest {vmid} does not match its disks"
     else:
         data = "backups" if found[0].kind is Difference.ONLY_BACKUPS else "volumes"
         kind, message = DATA_WITHOUT_CONFIG, f"guest {vmid} has {data}, but no configuration"
     evidence = [discrepancy.description for discrepancy in found]
-    return kind.finding(str(vmid), message, evidence, affected=(vmid,)).with_advice(fix_for(facts, comparison, vmid))
+    return kind.finding(str(vmid), message, evidence, affected=(vmid,)).with_advice(fix_for(cluster, comparison, vmid))
 
 
 def doubt_findings(doubts: Iterable[Doubt]) -> Iterator[Finding]:

@@ -15,56 +15,56 @@ _RECENT_SECONDS = 30 * 86400
 
 
 @cached_per_facts
-def last_rebuild(facts: Cluster) -> Rebuild | None:
+def last_rebuild(cluster: Cluster) -> Rebuild | None:
     """Return when /etc/pve was last rebuilt from a backup; None if it never was, or if no node has read that."""
-    copies = (seen.or_none for node in cluster_nodes(facts) if (seen := node.get(REBUILD)))
+    copies = (seen.or_none for node in cluster_nodes(cluster) if (seen := node.get(REBUILD)))
     return next(filter(None, copies), None)
 
 
-def awaits_verification(facts: Cluster, vmid: int) -> bool:
+def awaits_verification(cluster: Cluster, vmid: int) -> bool:
     """Return whether the guest is held until its disks are verified."""
-    held = held_guests(facts).or_else({}).get(vmid)
+    held = held_guests(cluster).or_else({}).get(vmid)
     return held is not None and held.by == HOLDER and not (held.released or held.site)
 
 
-def is_from_rebuild(facts: Cluster, vmid: int) -> bool:
+def is_from_rebuild(cluster: Cluster, vmid: int) -> bool:
     """Return whether the guest has been held since its configuration came from a backup of all /etc/pve."""
-    rebuild, held = last_rebuild(facts), held_guests(facts).or_else({})
-    if rebuild is None or not awaits_verification(facts, vmid):
+    rebuild, held = last_rebuild(cluster), held_guests(cluster).or_else({})
+    if rebuild is None or not awaits_verification(cluster, vmid):
         return False
     return not rebuild.time or held[vmid].since <= rebuild.time
 
 
 @cached_per_facts
-def recent_rebuild(facts: Cluster) -> Rebuild | None:
+def recent_rebuild(cluster: Cluster) -> Rebuild | None:
     """Return the last rebuild if a guest is still held since then, or if it is less than 30 days old."""
-    rebuild = last_rebuild(facts)
+    rebuild = last_rebuild(cluster)
     if rebuild is None:
         return None
-    return rebuild if is_recent(facts, rebuild.time) or holds_rebuilt_guests(facts) else None
+    return rebuild if is_recent(cluster, rebuild.time) or holds_rebuilt_guests(cluster) else None
 
 
-def holds_rebuilt_guests(facts: Cluster) -> bool:
+def holds_rebuilt_guests(cluster: Cluster) -> bool:
     """Return whether any guest has been held since the last rebuild."""
-    return any(is_from_rebuild(facts, vmid) for vmid in held_guests(facts).value)
+    return any(is_from_rebuild(cluster, vmid) for vmid in held_guests(cluster).value)
 
 
-def is_recent(facts: Cluster, time: int) -> bool:
+def is_recent(cluster: Cluster, time: int) -> bool:
     """Return whether *time* is less than 30 days ago by the nodes' clocks."""
-    clocks = [node.machine.value.clock for node in facts.responding_nodes if node.machine.or_none]
+    clocks = [node.machine.value.clock for node in cluster.responding_nodes if node.machine.or_none]
     return min(clocks, default=time) - time < _RECENT_SECONDS
 
 
-def listed_backups(facts: Cluster) -> RestorePoints:
+def listed_backups(cluster: Cluster) -> RestorePoints:
     """Return the backups that the poll has listed; none if it requested no listing."""
     for scope in (RESTORE_POINTS, BACKUP_LIST):
-        if all(scope in node.sections for node in facts.nodes):
-            return restore_points(facts, scope)
+        if all(scope in node.sections for node in cluster.nodes):
+            return restore_points(cluster, scope)
     return RestorePoints({})
 
 
-def newer_backup(facts: Cluster, vmid: int) -> RestorePoint | None:
+def newer_backup(cluster: Cluster, vmid: int) -> RestorePoint | None:
     """Return the newest usable backup of a VMID if it was taken between the configuration backup and the rebuild."""
-    rebuild = recent_rebuild(facts)
-    newest = next((point for point in listed_backups(facts).by_vmid.get(vmid, ()) if point.is_usable), None)
+    rebuild = recent_rebuild(cluster)
+    newest = next((point for point in listed_backups(cluster).by_vmid.get(vmid, ()) if point.is_usable), None)
     return newest if rebuild and newest and rebuild.has_missed(newest.taken) else None

@@ -22,26 +22,26 @@ _GIVE_UP = pvefleet_step(
 )
 
 
-def owed_without_config(facts: Cluster) -> Mapping[int, OwedStart]:
+def owed_without_config(cluster: Cluster) -> Mapping[int, OwedStart]:
     """Return the recorded VMIDs that are known to have no configuration yet."""
-    recorded = owed.recorded_starts(facts).or_else({}).values()
+    recorded = owed.recorded_starts(cluster).or_else({}).values()
     entries = [entry for entry in recorded if entry.event == owed.WITHOUT_CONFIG]
-    if not entries or not facts.guest_inventory.known:
+    if not entries or not cluster.guest_inventory.known:
         return {}
-    return {entry.vmid: entry for entry in entries if entry.vmid not in facts.guests_by_vmid}
+    return {entry.vmid: entry for entry in entries if entry.vmid not in cluster.guests_by_vmid}
 
 
-def recorded_data_findings(facts: Cluster) -> Iterator[Finding]:
+def recorded_data_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each recorded VMID, unless the report lists the volumes itself."""
-    if all(GUEST_VOLUMES in node.sections for node in facts.nodes):
+    if all(GUEST_VOLUMES in node.sections for node in cluster.nodes):
         return
-    for vmid, entry in sorted(owed_without_config(facts).items()):
+    for vmid, entry in sorted(owed_without_config(cluster).items()):
         # An unfinished guest.restore reports the VMID too.
-        if is_recent(facts, entry.since) and vmid not in owed.held_guests(facts).value:
+        if is_recent(cluster, entry.since) and vmid not in owed.held_guests(cluster).value:
             yield DATA_WITHOUT_CONFIG.finding(
                 str(vmid),
                 f"guest {vmid} has no configuration, although {entry.by} has found its volumes or backups",
                 fix=(*DATA_WITHOUT_CONFIG.fix, _GIVE_UP),
                 affected=(vmid,),
-                node=(facts.quorate_nodes or facts.responding_nodes)[0].name,
+                node=(cluster.quorate_nodes or cluster.responding_nodes)[0].name,
             )

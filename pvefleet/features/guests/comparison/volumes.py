@@ -61,15 +61,15 @@ def referenced_keys(conf: GuestConf, storages: Mapping[str, Storage]) -> set[Vol
 
 
 @cached_per_facts
-def list_volumes(facts: Cluster) -> VolumeListing:
-    """Return the disks on the responding members. *facts* must hold GUEST_VOLUMES and REPLICATION_CONFIG."""
-    storages = facts.storages.or_none
+def list_volumes(cluster: Cluster) -> VolumeListing:
+    """Return the disks on the responding members. The facts must hold GUEST_VOLUMES and REPLICATION_CONFIG."""
+    storages = cluster.storages.or_none
     if storages is None:
         return VolumeListing({}, (Doubt("storage.cfg", "storage.cfg could not be read"),))
     found: dict[tuple[str, VolumeKey], GuestVolume] = {}
     doubts: list[Doubt] = []
     complete: set[tuple[str, str]] = set()
-    nodes = [node for node in cluster_nodes(facts) if node.responded]
+    nodes = [node for node in cluster_nodes(cluster) if node.responded]
     for node in nodes:
         for item in (*_zfs_volumes(node, storages), *_other_volumes(node, storages)):
             if isinstance(item, GuestVolume):

@@ -30,47 +30,47 @@ _UNLOCK_AND_ROLL_BACK = (
 )
 
 
-def lock_findings(facts: Cluster, guest: Guest) -> Iterator[Finding]:
+def lock_findings(cluster: Cluster, guest: Guest) -> Iterator[Finding]:
     """Yield findings for the guest's lock and incomplete snapshots, unless a task is working on the guest."""
     if guest.has_running_task.is_yes:
         return
     incomplete = [snapshot for snapshot in guest.conf.snapshots if snapshot.snapstate] if guest.conf else []
     # With an incomplete snapshot, the snapshot is the cause, and its finding mentions the lock.
     if guest.lock and guest.lock != HIBERNATED and not (guest.lock in _SNAPSHOT_LOCKS and incomplete):
-        yield _lock_finding(with_advice_facts(facts), guest)
+        yield _lock_finding(with_advice_facts(cluster), guest)
     for snapshot in incomplete:
-        yield _snapshot_finding(with_advice_facts(facts), guest, snapshot)
+        yield _snapshot_finding(with_advice_facts(cluster), guest, snapshot)
 
 
-def _lock_finding(facts: Cluster, guest: Guest) -> Finding:
+def _lock_finding(cluster: Cluster, guest: Guest) -> Finding:
     if guest.has_running_task.is_unknown and not guest.owner_down:
         message = f"guest {guest.vmid} is locked ({guest.lock}), and it is unknown whether the task is still running"
         return LOCK_MAY_BE_IN_USE.finding(str(guest.vmid), message, node=guest.node)
     message = f"guest {guest.vmid} is locked ({guest.lock}), but {_why_stale(guest)}"
-    advice = unlock_advice(facts, guest)
+    advice = unlock_advice(cluster, guest)
     if not needs_rollback(guest):
-        fix = advice.fix(_UNLOCK) + _then_start(facts, guest)
-    elif advice.condition or any(node[RUNS].or_none for node in facts.responding_nodes):
+        fix = advice.fix(_UNLOCK) + _then_start(cluster, guest)
+    elif advice.condition or any(node[RUNS].or_none for node in cluster.responding_nodes):
         fix = (_MUST_ROLL_BACK, *advice.fix(_UNLOCK_AND_ROLL_BACK))
     else:
-        fix = (_MUST_ROLL_BACK, _repeat_rollback(facts, guest))
+        fix = (_MUST_ROLL_BACK, _repeat_rollback(cluster, guest))
     return STALE_GUEST_LOCK.finding(str(guest.vmid), message, fix=fix, node=guest.node)
 
 
-def _repeat_rollback(facts: Cluster, guest: Guest) -> NextStep:
+def _repeat_rollback(cluster: Cluster, guest: Guest) -> NextStep:
     """Return the step that rolls back again. Removing only the lock would hide that the guest is not repaired."""
     snapshots = guest.conf.snapshots if guest.conf else ()
     if len(snapshots) > 1 and all(snapshot.snaptime is None for snapshot in snapshots):
         return pvefleet_step("List its snapshots", TaskCall("snapshot.list --guests", guest.vmid))
     name = max(snapshots, key=lambda snapshot: snapshot.snaptime or 0).name
-    start = ["--start"] if _starts_at_boot(facts, guest) else []
+    start = ["--start"] if _starts_at_boot(cluster, guest) else []
     command = TaskCall("snapshot.rollback", guest.vmid, name, *start)
     if len(snapshots) == 1:
         return pvefleet_step("The rollback also removes the lock", command)
     return pvefleet_step("", command, condition="To roll back to the newest snapshot, which also removes the lock")
 
 
-def _snapshot_finding(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> Finding:
+def _snapshot_finding(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -> Finding:
     subject = f"{guest.vmid}/{snapshot.name}"
     evidence = [f"snapstate: {snapshot.snapstate}", *([f"lock: {guest.lock}"] if guest.lock else [])]
     if guest.has_running_task.is_unknown and not guest.owner_down:
@@ -84,10 +84,10 @@ def _snapshot_finding(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> 
         pvefleet_step("Delete the snapshot (the command first checks that no task is using the guest)", command),
     )
     if guest.lock:
-        fix = (*unlock_advice(facts, guest).fix(_UNLOCK), pvefleet_step("Then delete the snapshot", command))
+        fix = (*unlock_advice(cluster, guest).fix(_UNLOCK), pvefleet_step("Then delete the snapshot", command))
     elif guest.owner_down:
         fix = (pvefleet_step("delete the snapshot", command, condition=f"When {guest.node} is back online"),)
-    fix += _then_start(facts, guest)
+    fix += _then_start(cluster, guest)
     return SNAPSHOT_INCOMPLETE.finding(subject, message, evidence, fix=fix, guest=guest.vmid, snapshot=snapshot.name)
 
 
@@ -95,16 +95,16 @@ def _why_stale(guest: Guest) -> str:
     return f"{guest.node} is down" if guest.owner_down else f"no task is running for it on {guest.node}"
 
 
-def _starts_at_boot(facts: Cluster, guest: Guest) -> bool:
-    is_exempt = not guest.ha_managed.is_no or guest.vmid in held_guests(facts).or_else(())
+def _starts_at_boot(cluster: Cluster, guest: Guest) -> bool:
+    is_exempt = not guest.ha_managed.is_no or guest.vmid in held_guests(cluster).or_else(())
     return guest.conf is not None and is_onboot(dict(guest.conf.options)) and not is_exempt
 
 
-def _then_start(facts: Cluster, guest: Guest) -> Fix:
+def _then_start(cluster: Cluster, guest: Guest) -> Fix:
     """Return the end of the fix for a locked onboot guest that is stopped, unless its disks may be unusable."""
-    node = facts.responding_node(guest.node)
+    node = cluster.responding_node(guest.node)
     processes = node.guest_processes.or_none if node else None
-    if node is None or (processes and guest.vmid in processes.running) or not _starts_at_boot(facts, guest):
+    if node is None or (processes and guest.vmid in processes.running) or not _starts_at_boot(cluster, guest):
         return ()
     if guest.lock in ("", HIBERNATED, *UNFINISHED) or needs_rollback(guest):
         return ()

@@ -54,10 +54,10 @@ class UnlockAdvice:
         return f"{f'{self.conjunction} {self.condition}, ' if self.condition else ''}unlock it: {self.command}"
 
 
-def possible_task_nodes(facts: Cluster, owner: str) -> list[str]:
+def possible_task_nodes(cluster: Cluster, owner: str) -> list[str]:
     """Return the nodes of the owner's cluster, including those that are missing in hosts.toml."""
-    outside = facts.outside_hosts
-    names = [*(node.name for node in facts.nodes), *(peer.name for peer in facts.membership.peers)]
+    outside = cluster.outside_hosts
+    names = [*(node.name for node in cluster.nodes), *(peer.name for peer in cluster.membership.peers)]
     return [owner] if owner in outside else [name for name in dict.fromkeys(names) if name not in outside]
 
 
@@ -66,26 +66,26 @@ def needs_rollback(guest: Guest) -> bool:
     return guest.lock == "rollback" and bool(guest.conf and guest.conf.snapshots)
 
 
-def unlock_advice(facts: Cluster, guest: Guest) -> UnlockAdvice:
+def unlock_advice(cluster: Cluster, guest: Guest) -> UnlockAdvice:
     """Return how to unlock a guest, and which nodes must respond first."""
-    read = {node.name for node in facts.responding_nodes if running_tasks(node) is not None}
-    unread = [name for name in possible_task_nodes(facts, guest.node) if name not in read]
+    read = {node.name for node in cluster.responding_nodes if running_tasks(node) is not None}
+    unread = [name for name in possible_task_nodes(cluster, guest.node) if name not in read]
     unlock = TaskCall("guest.unlock", guest.vmid)
     owner_suffices = guest.lock in LOCAL_LOCKS
     missing = [name for name in unread if name == guest.node or not owner_suffices]
-    down = {node.name for node in facts.nodes if not node.responded}.intersection(offline_nodes(facts))
+    down = {node.name for node in cluster.nodes if not node.responded}.intersection(offline_nodes(cluster))
     if missing and guest.node not in missing and down.issuperset(missing):
         # guest.unlock collects the evidence that these nodes are down.
         condition = f"{', '.join(missing)} {'stays' if len(missing) == 1 else 'stay'} down"
-        if not is_pmxcfs_writable(facts, node=guest.node).met:
+        if not is_pmxcfs_writable(cluster, node=guest.node).met:
             condition += f" and /etc/pve on {guest.node} is writable again"
         return UnlockAdvice(unlock, condition, conjunction="if")
-    offline = [name for name in missing_nodes(facts) if name in missing]
-    first, condition = (return_of_nodes(facts, offline) if offline else ()), ""
+    offline = [name for name in missing_nodes(cluster) if name in missing]
+    first, condition = (return_of_nodes(cluster, offline) if offline else ()), ""
     if missing:
         state = "back online" if guest.owner_down else "reachable"
         condition = f"{', '.join(missing)} {'is' if len(missing) == 1 else 'are'} {state}"
-    elif not is_pmxcfs_writable(facts, node=guest.node).met:
+    elif not is_pmxcfs_writable(cluster, node=guest.node).met:
         condition = f"/etc/pve on {guest.node} is writable again"
     if guest.lock == "rollback":
         reason = "will repeat the rollback" if needs_rollback(guest) else "no snapshot to roll back to"

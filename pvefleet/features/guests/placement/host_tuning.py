@@ -17,11 +17,11 @@ from pvefleet.features.guests.placement.node_fit import needs_of
 from pvefleet.model.cluster import Cluster
 
 
-def host_tuning_findings(facts: Cluster, targets: Mapping[int, str]) -> Iterator[Finding]:
+def host_tuning_findings(cluster: Cluster, targets: Mapping[int, str]) -> Iterator[Finding]:
     """Yield a note for each node that receives a VM with such settings. *targets* has each moving guest's node."""
     by_node: dict[str, list[Needs]] = defaultdict(list)
-    for guest in facts.guests:
-        if targets.get(guest.vmid) and isinstance(needs := needs_of(facts, guest), Needs) and needs.host_tuning:
+    for guest in cluster.guests:
+        if targets.get(guest.vmid) and isinstance(needs := needs_of(cluster, guest), Needs) and needs.host_tuning:
             by_node[targets[guest.vmid]].append(needs)
     for node, vms in sorted(by_node.items()):
         vmids = [vm.vmid for vm in vms]

@@ -62,19 +62,19 @@ def can_start(guest: Needs, node: TargetNode) -> Fit:
     return node.fits[key]
 
 
-def can_recover(facts: Cluster, guest: Guest, node: str, *, starts: bool = True) -> Fit:
+def can_recover(cluster: Cluster, guest: Guest, node: str, *, starts: bool = True) -> Fit:
     """Check that the guest starts on *node* after its own node has failed. Its local disks need a replication job.
 
     A guest that stays off (*starts* is false) needs nothing until it is started.
     """
     if not starts:
         return Fit()
-    wanted = needs_of(facts, guest)
+    wanted = needs_of(cluster, guest)
     if isinstance(wanted, Doubt):
         return Fit(doubts=(wanted,))
     reasons: list[Obstacle | Doubt] = [Obstacle(why) for why in wanted.node_bound]
-    job, target = _index(facts).jobs.get((guest.vmid, node)), target_node(facts, node)
-    replication = facts.replication
+    job, target = _index(cluster).jobs.get((guest.vmid, node)), target_node(cluster, node)
+    replication = cluster.replication
     if wanted.disks and replication.file is None:
         reasons.append(Doubt(node, "replication.cfg", essential=True))
     elif wanted.disks and (job is None or job.remove_job):
@@ -85,7 +85,7 @@ def can_recover(facts: Cluster, guest: Guest, node: str, *, starts: bool = True)
 
 
 def can_migrate(
-    facts: Cluster,
+    cluster: Cluster,
     guest: Guest,
     node: str,
     *,
@@ -102,32 +102,32 @@ def can_migrate(
         runs: treat the guest as running even if it is stopped now, because HA is about to start it.
         storage_map: the storages that receive the local volumes.
     """
-    wanted, replication = needs_of(facts, guest), facts.replication
+    wanted, replication = needs_of(cluster, guest), cluster.replication
     if isinstance(wanted, Doubt):
         return Fit(doubts=(wanted,))
     if (wanted.disks or wanted.node_bound) and replication.file is None:
         return Fit(doubts=(Doubt(node, "replication.cfg", essential=True),))
-    if misplaced := misplaced_disks(facts, guest):
+    if misplaced := misplaced_disks(cluster, guest):
         return Fit((misplaced,))
     running = runs or guest.state is GuestState.RUNNING
-    migrating, target = migrating_guest(facts, guest, node, live=live and running), target_node(facts, node)
+    migrating, target = migrating_guest(cluster, guest, node, live=live and running), target_node(cluster, node)
     if storage_map.pairs:
         migrating = replace(migrating, storage_map=storage_map)
         wanted = storage_map.remaining_needs(wanted, migrating.conf, replication.storages.value)
-    reasons: list[Obstacle | Doubt] = [*_identity_reasons(facts, migrating, guest.node, node, running=running)]
-    reasons += _transfer_reasons(facts, guest, migrating, node)
+    reasons: list[Obstacle | Doubt] = [*_identity_reasons(cluster, migrating, guest.node, node, running=running)]
+    reasons += _transfer_reasons(cluster, guest, migrating, node)
     if guest.type == "qemu":
         reasons += _device_reasons(migrating, target, by_ha=by_ha)
     # pvefleet removes such images before its own migrations. A migration in progress has just copied its image.
     if by_ha and not (guest.lock or guest.has_running_task.is_yes):
-        reasons += old_image_obstacles(facts, guest, node)
-    if (here := node_storages(facts, guest.node)) and (there := node_storages(facts, node)):
+        reasons += old_image_obstacles(cluster, guest, node)
+    if (here := node_storages(cluster, guest.node)) and (there := node_storages(cluster, node)):
         reasons += volume_reasons(migrating, (here, there), target)
     if guest.type == "qemu" and migrating.running:
         # The devices of the running VM count, not its pending ones, and its cloud-init image is not generated again.
         reasons += _node_reasons(wanted, target)
         reasons += _file_reasons((file for file in wanted.files if file.key == "hookscript"), target)
-        reasons += _live_reasons(migrating, target_node(facts, guest.node), target)
+        reasons += _live_reasons(migrating, target_node(cluster, guest.node), target)
     elif running:
         reasons += can_start(wanted, target).reasons
     else:
@@ -135,24 +135,24 @@ def can_migrate(
     return Fit.of(reasons)
 
 
-def migrating_guest(facts: Cluster, guest: Guest, node: str, *, live: bool) -> MigratingGuest:
+def migrating_guest(cluster: Cluster, guest: Guest, node: str, *, live: bool) -> MigratingGuest:
     """Return a guest whose configuration was read, with its replication job to *node* and its linked clones."""
     assert guest.conf is not None
-    index = _index(facts)
+    index = _index(cluster)
     job = index.jobs.get((guest.vmid, node))
     clones = index.clones.get((guest.vmid, guest.node), ()) if guest.is_template else ()
     return MigratingGuest(guest.vmid, guest.type, guest.conf, live, job.id if job else "", tuple(clones))
 
 
-def needs_of(facts: Cluster, guest: Guest) -> Needs | Doubt:
+def needs_of(cluster: Cluster, guest: Guest) -> Needs | Doubt:
     """Return what the guest needs, or the source without which that is unknown."""
-    storages = facts.storages.or_none
+    storages = cluster.storages.or_none
     if guest.conf is None:
         problem = f" ({guest.problem})" if guest.problem else ""
         return Doubt(guest.node, f"the configuration of guest {guest.vmid}{problem}", essential=True)
     if storages is None:
         return Doubt(guest.node, "storage.cfg", essential=True)
-    known = _index(facts).needs
+    known = _index(cluster).needs
     # A drain also asks about a guest as it will be once its ISO images are ejected.
     if guest.vmid not in known or known[guest.vmid][0] is not guest.conf:
         known[guest.vmid] = guest.conf, needs_from_config(guest.vmid, guest.type, guest.conf, storages)
@@ -175,10 +175,10 @@ class _Index:
 
 
 @cached_per_facts
-def _index(facts: Cluster) -> _Index:
-    replication = facts.replication
+def _index(cluster: Cluster) -> _Index:
+    replication = cluster.replication
     clones: dict[tuple[int, str], list[int]] = defaultdict(list)
-    guests = facts.guests
+    guests = cluster.guests
     template_nodes = {guest.node for guest in guests if guest.is_template}
     for guest in guests:
         if guest.conf and guest.node in template_nodes:
@@ -188,23 +188,23 @@ def _index(facts: Cluster) -> _Index:
     return _Index(jobs, clones, {guest.vmid: guest for guest in reversed(guests)})
 
 
-def _transfer_reasons(facts: Cluster, guest: Guest, migrating: MigratingGuest, target: str) -> _Reasons:
+def _transfer_reasons(cluster: Cluster, guest: Guest, migrating: MigratingGuest, target: str) -> _Reasons:
     """Check the migration network, that the guest's disks can be sent, and that none is left to be deleted."""
     for purpose in (MIGRATION, REPLICATION) if migrating.job else (MIGRATION,):
-        yield from filter(None, (network_obstacle(facts, guest.node, target, purpose),))
-    if migrating.job and (finding := unconfigured_disk_finding(facts, guest.vmid, target)):
+        yield from filter(None, (network_obstacle(cluster, guest.node, target, purpose),))
+    if migrating.job and (finding := unconfigured_disk_finding(cluster, guest.vmid, target)):
         yield Obstacle(finding.message, Need.LOCAL_DISK, fix=finding.advice)
     is_mirrored = migrating.running and guest.type == "qemu"
-    yield from _disk_obstacles(facts, guest.vmid, is_exported=not (migrating.job or is_mirrored))
+    yield from _disk_obstacles(cluster, guest.vmid, is_exported=not (migrating.job or is_mirrored))
 
 
 @cached_per_facts
-def _disk_obstacles(facts: Cluster, vmid: int, *, is_exported: bool) -> tuple[Obstacle, ...]:
+def _disk_obstacles(cluster: Cluster, vmid: int, *, is_exported: bool) -> tuple[Obstacle, ...]:
     """Return the obstacles that do not depend on the target. An export takes a temporary snapshot."""
-    guest = _index(facts).guests[vmid]
+    guest = _index(cluster).guests[vmid]
     # A running guest has its disks, and a listing can miss a disk that was added during the poll.
-    missing = volume_obstacles(facts, guest) if guest.state is GuestState.STOPPED else ()
-    leftovers = leftover_snapshots(facts, guest, "__migration__", attached_disks(guest)) if is_exported else ()
+    missing = volume_obstacles(cluster, guest) if guest.state is GuestState.STOPPED else ()
+    leftovers = leftover_snapshots(cluster, guest, "__migration__", attached_disks(guest)) if is_exported else ()
     return (*(obstacle for obstacle in missing if obstacle.need is Need.VOLUME), *leftovers)
 
 
@@ -308,10 +308,10 @@ def _device_reasons(vm: MigratingGuest, target: TargetNode, *, by_ha: bool) -> _
             yield Obstacle(why, Need.DEVICE, (device.key,))
 
 
-def _identity_reasons(facts: Cluster, guest: MigratingGuest, source: str, target: str, *, running: bool) -> _Reasons:
+def _identity_reasons(cluster: Cluster, guest: MigratingGuest, source: str, target: str, *, running: bool) -> _Reasons:
     """Check that the target keeps the guest's uid. A container gets one when its restart applies pending changes."""
-    release = release_of(facts, target)
-    if not () < release < GUEST_IDENTITIES_SINCE <= release_of(facts, source):
+    release = release_of(cluster, target)
+    if not () < release < GUEST_IDENTITIES_SINCE <= release_of(cluster, source):
         return
     if guest_uid(guest.conf) or (guest.type == "lxc" and running and guest.conf.pending):
         needed = f"the guest's identity needs Proxmox VE {dotted(GUEST_IDENTITIES_SINCE)} or newer"

@@ -39,63 +39,63 @@ from pvefleet.model.replicas.jobs import JobPlace
 from pvefleet.model.replicas.volumes import replicated_volumes
 
 
-def start_obstacles(facts: Cluster, guest: Guest) -> Iterator[Obstacle]:
+def start_obstacles(cluster: Cluster, guest: Guest) -> Iterator[Obstacle]:
     """Yield why the guest does not start on its own node. Locks and quorum are checked by the gates of a start."""
-    yield from volume_obstacles(facts, guest)
-    needs = needs_of(facts, guest)
+    yield from volume_obstacles(cluster, guest)
+    needs = needs_of(cluster, guest)
     if isinstance(needs, Needs) and not guest.outside:
-        node = target_node(facts, guest.node)
+        node = target_node(cluster, guest.node)
         if node.stopped_storages and guest.conf:
             yield from filter(None, map(node.write_obstacle, sorted(storages_of(guest.conf) - needs.storages)))
         for obstacle in can_start(replace(needs, devices=()), node).obstacles:
-            yield with_remedy(facts, guest, guest.node, obstacle)
+            yield with_remedy(cluster, guest, guest.node, obstacle)
 
 
-def why_start_fails(facts: Cluster, vmid: int) -> Obstacle | None:
+def why_start_fails(cluster: Cluster, vmid: int) -> Obstacle | None:
     """Return the first of the :func:`start_obstacles` of a guest, if its configuration was read."""
-    guest = facts.guests_by_vmid.get(vmid)
-    return next(start_obstacles(facts, guest), None) if guest else None
+    guest = cluster.guests_by_vmid.get(vmid)
+    return next(start_obstacles(cluster, guest), None) if guest else None
 
 
 def migration_obstacles(
-    facts: Cluster, guest: Guest, target: str, storage_map: StorageMap = SAME_STORAGES, *, live: bool = True
+    cluster: Cluster, guest: Guest, target: str, storage_map: StorageMap = SAME_STORAGES, *, live: bool = True
 ) -> Iterator[Obstacle]:
     """Yield why the guest does not migrate to *target*, or does not start there if it has arrived."""
     if guest.node == target:
-        yield from start_obstacles(facts, guest)
+        yield from start_obstacles(cluster, guest)
         return
-    yield from transfer_obstacles(facts, guest.node, target, MIGRATION)
-    fit = can_migrate(facts, guest, target, live=live, by_ha=guest.ha_managed.is_yes, storage_map=storage_map)
+    yield from transfer_obstacles(cluster, guest.node, target, MIGRATION)
+    fit = can_migrate(cluster, guest, target, live=live, by_ha=guest.ha_managed.is_yes, storage_map=storage_map)
     for obstacle in fit.obstacles:
-        yield with_remedy(facts, guest, target, obstacle)
-    if guest.conf and (job := migrating_guest(facts, guest, target, live=live).job):
-        yield from replication_obstacles(facts, JobPlace(job, guest.node, target))
+        yield with_remedy(cluster, guest, target, obstacle)
+    if guest.conf and (job := migrating_guest(cluster, guest, target, live=live).job):
+        yield from replication_obstacles(cluster, JobPlace(job, guest.node, target))
     if guest.ha_managed.is_yes and (guest.lock or guest.has_running_task.is_yes):
         # HA has started its next attempt, so can_migrate() has left these out.
-        yield from old_image_obstacles(facts, guest, target)
+        yield from old_image_obstacles(cluster, guest, target)
 
 
-def migration_doubts(facts: Cluster, targets: Mapping[int, str]) -> Iterator[Finding]:
+def migration_doubts(cluster: Cluster, targets: Mapping[int, str]) -> Iterator[Finding]:
     """Yield a plan's notes about the settings and volumes that were not checked. *targets* are by VMID."""
-    yield from host_tuning_findings(facts, targets)
-    stopped = (guest for guest in facts.guests if guest.state is GuestState.STOPPED)
-    yield from unlisted_storage_findings(facts, (guest for guest in stopped if guest.vmid in targets))
+    yield from host_tuning_findings(cluster, targets)
+    stopped = (guest for guest in cluster.guests if guest.state is GuestState.STOPPED)
+    yield from unlisted_storage_findings(cluster, (guest for guest in stopped if guest.vmid in targets))
 
 
-def why_migration_fails(facts: Cluster, vmid: int, targets: Iterable[str]) -> Obstacle | None:
+def why_migration_fails(cluster: Cluster, vmid: int, targets: Iterable[str]) -> Obstacle | None:
     """Return the first of the :func:`migration_obstacles` of a guest for any of the *targets*."""
-    guest = facts.guests_by_vmid.get(vmid)
+    guest = cluster.guests_by_vmid.get(vmid)
     if guest is None:
         return None
-    return next((found for node in targets for found in migration_obstacles(facts, guest, node)), None)
+    return next((found for node in targets for found in migration_obstacles(cluster, guest, node)), None)
 
 
-def replication_obstacles(facts: Cluster, place: JobPlace) -> Iterator[Obstacle]:
+def replication_obstacles(cluster: Cluster, place: JobPlace) -> Iterator[Obstacle]:
     """Yield why every run of a job fails."""
-    yield from transfer_obstacles(facts, place.owner, place.target, REPLICATION)
-    yield from job_storage_obstacles(facts, place)
-    yield from replica_obstacles(facts, place)
-    owner = facts.replication.owners.get(place.owner)
+    yield from transfer_obstacles(cluster, place.owner, place.target, REPLICATION)
+    yield from job_storage_obstacles(cluster, place)
+    yield from replica_obstacles(cluster, place)
+    owner = cluster.replication.owners.get(place.owner)
     state = owner.states.get(place.key) if owner and owner.states else None
     # The size of the next stream is unknown, so only the last error shows that the stream does not fit.
     if state and re.search("cannot receive.*out of space", state.error or ""):
@@ -103,36 +103,36 @@ def replication_obstacles(facts: Cluster, place: JobPlace) -> Iterator[Obstacle]
         yield Obstacle(f"the pool on {place.target} has no space for the replica", fix=fix)
 
 
-def job_storage_obstacles(facts: Cluster, place: JobPlace) -> Iterator[Obstacle]:
+def job_storage_obstacles(cluster: Cluster, place: JobPlace) -> Iterator[Obstacle]:
     """Yield the replicated volumes whose storage is not enabled on both nodes, or whose base volume is missing."""
-    conf = facts.replication.configs.get(place.guest)
+    conf = cluster.replication.configs.get(place.guest)
     for node in (place.owner, place.target):
-        if conf and (storages := node_storages(facts, node)):
+        if conf and (storages := node_storages(cluster, node)):
             for volume in replicated_volumes(place.guest, conf, storages.defined):
                 if volume.missing_storage or (volume.replicable and not volume.excluded):
                     yield from filter(None, (storages.obstacle(volume.key, volume.name.partition(":")[0]),))
-    yield from missing_base_volumes(facts, place)
+    yield from missing_base_volumes(cluster, place)
 
 
-def replica_obstacles(facts: Cluster, place: JobPlace) -> Iterator[Obstacle]:
+def replica_obstacles(cluster: Cluster, place: JobPlace) -> Iterator[Obstacle]:
     """Yield why a job that has failed cannot update its replica. A first run in progress has no snapshot yet."""
-    owner = facts.replication.owners.get(place.owner)
+    owner = cluster.replication.owners.get(place.owner)
     state = owner.states.get(place.key) if owner and owner.states else None
     if owner and state and state.fail_count and owner.running is not None and place.key not in owner.running:
-        yield from (Obstacle(found.message, fix=found.advice) for found in unusable_replica_findings(facts, place))
+        yield from (Obstacle(found.message, fix=found.advice) for found in unusable_replica_findings(cluster, place))
 
 
-def backup_obstacles(facts: Cluster, guest: Guest, storage: str, error: str) -> Iterator[Obstacle]:
+def backup_obstacles(cluster: Cluster, guest: Guest, storage: str, error: str) -> Iterator[Obstacle]:
     """Yield why every backup to *storage*, which is empty if unknown, fails as the last one did with *error*."""
-    if storage and (storages := node_storages(facts, guest.node)) and storage in storages.defined:
+    if storage and (storages := node_storages(cluster, guest.node)) and storage in storages.defined:
         yield from filter(None, (storages.obstacle("the backup", storage, "backup"),))
     if guest.lock and guest.has_running_task.is_no:
-        yield with_remedy(facts, guest, guest.node, Obstacle(f"the guest is locked ({guest.lock})", Need.LOCK))
-    yield from volume_obstacles(facts, guest)
+        yield with_remedy(cluster, guest, guest.node, Obstacle(f"the guest is locked ({guest.lock})", Need.LOCK))
+    yield from volume_obstacles(cluster, guest)
     if guest.type == "lxc":
         skipped = disks_outside_backup(guest)
         included = {key: volume for key, volume in attached_disks(guest).items() if key not in skipped}
-        yield from leftover_snapshots(facts, guest, "vzdump", included)
+        yield from leftover_snapshots(cluster, guest, "vzdump", included)
         if ".tmp: Cannot open: Permission denied" in error:
             fix = (
                 manual_step(f"Set tmpdir in /etc/vzdump.conf on {guest.node} to a local directory such as /var/tmp"),

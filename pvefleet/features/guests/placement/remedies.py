@@ -125,26 +125,26 @@ def with_values(remedy: Fix, **values: object) -> Fix:
     return tuple(step.map(fill) for step in remedy)
 
 
-def with_remedy(facts: Cluster, guest: Guest, target: str, obstacle: Obstacle) -> Obstacle:
+def with_remedy(cluster: Cluster, guest: Guest, target: str, obstacle: Obstacle) -> Obstacle:
     """Return *obstacle* with its remedy as its fix. The fix stays empty if no remedy is known."""
-    found = (remedy for remedy in obstacle_remedies(facts, guest, target, obstacle) if remedy != UNSPECIFIC)
+    found = (remedy for remedy in obstacle_remedies(cluster, guest, target, obstacle) if remedy != UNSPECIFIC)
     steps = tuple(step for remedy in found for step in remedy)
     return replace(obstacle, fix=with_values(steps, guests=f"{TYPE_LABELS[guest.type]} {guest.vmid}"))
 
 
-def obstacle_remedies(facts: Cluster, guest: Guest, target: str, obstacle: Obstacle) -> Iterator[Fix]:
+def obstacle_remedies(cluster: Cluster, guest: Guest, target: str, obstacle: Obstacle) -> Iterator[Fix]:
     """Yield the remedies for an obstacle on *target*, which may be the guest's own node."""
     if obstacle.fix or obstacle.need is Need.LOCK:
-        yield obstacle.fix or _lock_remedy(facts, guest)
+        yield obstacle.fix or _lock_remedy(cluster, guest)
         return
     template = (_ON_OWN_NODE if target == guest.node else _BY_NEED).get(obstacle.need, UNSPECIFIC)
     if obstacle.need is Need.SNAPSHOT:
-        template = _remedy_that_keeps_snapshots(facts, guest, target) or template
+        template = _remedy_that_keeps_snapshots(cluster, guest, target) or template
     options = guest.conf.options if guest.conf else ()
     names = obstacle.names
     if obstacle.need is Need.DEVICE and not names:
         names = tuple(key for key, value in options if passthrough_devices(((key, value),))[0])
-    place = target_node(facts, target)
+    place = target_node(cluster, target)
     unmapped = {
         device.key: device
         for device in passthrough_devices(options)[1]
@@ -168,31 +168,31 @@ def obstacle_remedies(facts: Cluster, guest: Guest, target: str, obstacle: Obsta
             target=target,
             program=PROGRAMS[guest.type],
             cpus=place.machinery.cpus if place.machinery else 1,
-            cpu_type=_common_cpu_type(facts, guest.node, target),
+            cpu_type=_common_cpu_type(cluster, guest.node, target),
         )
 
 
-def _remedy_that_keeps_snapshots(facts: Cluster, guest: Guest, target: str) -> Fix:
+def _remedy_that_keeps_snapshots(cluster: Cluster, guest: Guest, target: str) -> Fix:
     """Return how a VM can migrate together with its snapshots; empty if they must be deleted."""
-    here, there = node_storages(facts, guest.node), node_storages(facts, target)
+    here, there = node_storages(cluster, guest.node), node_storages(cluster, target)
     if guest.conf is None or here is None or there is None:
         return ()
-    live = migrating_guest(facts, guest, target, live=True)
+    live = migrating_guest(cluster, guest, target, live=True)
     for changed, remedy in ((replace(live, job="new"), _REPLICATE), (replace(live, running=False), _MIGRATE_OFFLINE)):
-        fit = Fit.of(volume_reasons(changed, (here, there), target_node(facts, target)))
+        fit = Fit.of(volume_reasons(changed, (here, there), target_node(cluster, target)))
         if not fit.without(Need.MEDIUM).obstacles:
             return remedy
     return ()
 
 
-def _common_cpu_type(facts: Cluster, *nodes: str) -> str:
+def _common_cpu_type(cluster: Cluster, *nodes: str) -> str:
     """Return the best generic CPU type that all *nodes* are known to support."""
-    hardware = [target_node(facts, node).machinery for node in nodes]
+    hardware = [target_node(cluster, node).machinery for node in nodes]
     flags = [machinery.flags if machinery else frozenset() for machinery in hardware]
     return next(name for name in _PORTABLE_CPU_TYPES if all(required_cpu_flags(name) <= found for found in flags))
 
 
-def _lock_remedy(facts: Cluster, guest: Guest) -> Fix:
+def _lock_remedy(cluster: Cluster, guest: Guest) -> Fix:
     if guest.lock == HIBERNATED:
         return (pvefleet_step("Resume {guests}, which is hibernated", TaskCall("guest.resume", guest.vmid)),)
     if guest.has_running_task.is_yes:
@@ -202,4 +202,4 @@ def _lock_remedy(facts: Cluster, guest: Guest) -> Fix:
         )
     stale = guest.has_running_task.is_no
     goal = "remove the stale lock of {guests}" if stale else "remove the lock of {guests} if its task has ended"
-    return unlock_advice(facts, guest).fix(goal)
+    return unlock_advice(cluster, guest).fix(goal)

@@ -73,28 +73,28 @@ def why_unsendable(datasets: Iterable[str], source: tuple[str, Pool], target: tu
 
 
 def replica_fit_findings(
-    facts: Cluster, wanted: Iterable[JobPlace], *, enabled: Iterable[JobPlace] = ()
+    cluster: Cluster, wanted: Iterable[JobPlace], *, enabled: Iterable[JobPlace] = ()
 ) -> Iterator[Finding]:
-    """Yield what blocks these replicas, singly or together. *facts* must hold REPLICATION, GUEST_CONFIGS and ZFS.
+    """Yield what blocks these replicas, singly or together. The facts must hold REPLICATION, GUEST_CONFIGS and ZFS.
 
     The existing jobs that are to be *enabled* are checked only for space. After a salvage, they send a full replica.
     """
-    checker = _ReplicaChecker(facts)
+    checker = _ReplicaChecker(cluster)
     for copy in wanted:
         yield from checker.check(copy)
-    yield from capacity_findings(facts, (*checker.placed, *enabled))
+    yield from capacity_findings(cluster, (*checker.placed, *enabled))
 
 
-def overwrite_findings(facts: Cluster, copy: JobPlace) -> Iterator[Finding]:
+def overwrite_findings(cluster: Cluster, copy: JobPlace) -> Iterator[Finding]:
     """Yield the data that a run would destroy on its target, or that this is unknown.
 
-    *facts* must hold REPLICATION, GUEST_CONFIGS and ZFS.
+    The facts must hold REPLICATION, GUEST_CONFIGS and ZFS.
     """
-    last = tuple(last_copy.findings(facts, ((copy.guest, copy.target),), overwritten=True))
-    found = target_only_data(facts, copy.job, source=copy.owner, target=copy.target)
+    last = tuple(last_copy.findings(cluster, ((copy.guest, copy.target),), overwritten=True))
+    found = target_only_data(cluster, copy.job, source=copy.owner, target=copy.target)
     if last:
         yield from last
-    elif found is None and (unavailable := _unavailable(facts, copy)):
+    elif found is None and (unavailable := _unavailable(cluster, copy)):
         fix = (accept_step("JOB-W-0006:{subject}", condition=POOL_IS_LOST), *unavailable.fix)
         yield _unknown(copy, unavailable.why, fix)
     elif found is None:
@@ -103,100 +103,100 @@ def overwrite_findings(facts: Cluster, copy: JobPlace) -> Iterator[Finding]:
         yield from _losses(copy, found)
 
 
-def unusable_replica_findings(facts: Cluster, copy: JobPlace) -> Iterator[Finding]:
+def unusable_replica_findings(cluster: Cluster, copy: JobPlace) -> Iterator[Finding]:
     """Yield a finding if every run of an existing job fails, as after an interrupted first replication.
 
-    *facts* must also hold GUESTS: a pending import must be ended before its volume is renamed.
+    The facts must also hold GUESTS: a pending import must be ended before its volume is renamed.
     """
-    found = target_only_data(facts, copy.job, source=copy.owner, target=copy.target) or ()
+    found = target_only_data(cluster, copy.job, source=copy.owner, target=copy.target) or ()
     if unrelated := tuple(_unrelated_volume_findings(copy, found)):
-        yield from tuple(blocking_import_findings(facts, ((copy.target, copy.guest),))) or unrelated
+        yield from tuple(blocking_import_findings(cluster, ((copy.target, copy.guest),))) or unrelated
 
 
-def deletion_notes(facts: Cluster, copy: JobPlace) -> Iterator[Finding]:
+def deletion_notes(cluster: Cluster, copy: JobPlace) -> Iterator[Finding]:
     """Yield a note if the next run removes snapshots from its target that were already deleted on its source."""
-    source, target = pools_by_node(facts).get(copy.owner), pools_by_node(facts).get(copy.target)
-    if source and target and (snapshots := tuple(pending_deletions(_datasets(facts, copy), source, target))):
+    source, target = pools_by_node(cluster).get(copy.owner), pools_by_node(cluster).get(copy.target)
+    if source and target and (snapshots := tuple(pending_deletions(_datasets(cluster, copy), source, target))):
         message = f"replication job {copy.job} removes snapshots from {copy.target} that {copy.owner} no longer has"
         yield SNAPSHOT_DELETIONS_PENDING.finding(copy.job, message, snapshots, guest=copy.guest)
 
 
-def _datasets(facts: Cluster, copy: JobPlace) -> Collection[str]:
-    view = facts.replication
+def _datasets(cluster: Cluster, copy: JobPlace) -> Collection[str]:
+    view = cluster.replication
     conf = view.configs.get(copy.guest)
     return replicated_datasets(copy.guest, conf, view.storages.value).values() if conf and view.storages.or_none else ()
 
 
-def _unavailable(facts: Cluster, copy: JobPlace) -> UnavailablePool | None:
-    pools = (pools_by_node(facts).get(node) for node in (copy.target, copy.owner))
-    return next(filter(None, (pool.unavailable(_datasets(facts, copy)) for pool in pools if pool)), None)
+def _unavailable(cluster: Cluster, copy: JobPlace) -> UnavailablePool | None:
+    pools = (pools_by_node(cluster).get(node) for node in (copy.target, copy.owner))
+    return next(filter(None, (pool.unavailable(_datasets(cluster, copy)) for pool in pools if pool)), None)
 
 
-def run_loses_no_data(facts: Cluster, *, copy: JobPlace, accepted: Collection[str] = ()) -> Verdict:
+def run_loses_no_data(cluster: Cluster, *, copy: JobPlace, accepted: Collection[str] = ()) -> Verdict:
     """Check that a run destroys no data on its target, except for losses *accepted* as ``CODE:JOB``."""
-    for finding in overwrite_findings(facts, copy):
+    for finding in overwrite_findings(cluster, copy):
         if finding.acceptable and f"{finding.code}:{finding.subject}" in accepted:
             continue
-        if finding.code == REPLICATION_OVERWRITES_DATA.code and _is_idle(facts, copy):
+        if finding.code == REPLICATION_OVERWRITES_DATA.code and _is_idle(cluster, copy):
             return blocked(finding.message)
         return unmet(finding.message)
     return MET
 
 
-def _is_idle(facts: Cluster, copy: JobPlace) -> bool:
+def _is_idle(cluster: Cluster, copy: JobPlace) -> bool:
     """Return whether the job is known not to be running, so that its target does not change."""
-    owner = facts.replication.owners.get(copy.owner)
+    owner = cluster.replication.owners.get(copy.owner)
     return owner is not None and owner.running is not None and (copy.guest, copy.target) not in owner.running
 
 
-def keeps_unconfigured_disks(facts: Cluster, *, copy: JobPlace) -> Verdict:
+def keeps_unconfigured_disks(cluster: Cluster, *, copy: JobPlace) -> Verdict:
     """Check that replication deletes no disk outside the guest's configuration once the guest is on the target."""
-    finding = unconfigured_disk_finding(facts, copy.guest, copy.target)
+    finding = unconfigured_disk_finding(cluster, copy.guest, copy.target)
     return blocked(finding.message) if finding else MET
 
 
-def enabling_loses_no_data(facts: Cluster, *, job: str) -> Verdict:
+def enabling_loses_no_data(cluster: Cluster, *, job: str) -> Verdict:
     """Check that the next run of *job* destroys no data. A failover may have reversed the job since the plan."""
-    view = facts.replication
+    view = cluster.replication
     entry = view.jobs_by_id.get(job)
     if entry is None:
         return unmet(f"replication job {job} was not found")
-    return run_loses_no_data(facts, copy=JobPlace(job, view.node_of(entry.guest), effective_target(view, entry)))
+    return run_loses_no_data(cluster, copy=JobPlace(job, view.node_of(entry.guest), effective_target(view, entry)))
 
 
-def reenabling_loses_no_data(facts: Cluster, *, jobs: Iterable[str]) -> Verdict:
+def reenabling_loses_no_data(cluster: Cluster, *, jobs: Iterable[str]) -> Verdict:
     """Check the disabled *jobs* that a run enables again, as ``replication.enable`` does.
 
     The job of a guest on an unresponsive node cannot be compared, and runs when that node returns. It passes if the
     replica is known to be unchanged since its last snapshot.
     """
-    view, wanted = facts.replication, set(jobs)
+    view, wanted = cluster.replication, set(jobs)
     if wanted and view.file is None:
         return unmet("replication.cfg could not be read")
     for job in (job for job in view.jobs if job.id in wanted and job.disabled):
         place = JobPlace(job.id, view.node_of(job.guest), effective_target(view, job))
-        verdict = (run_loses_no_data if facts.responding_node(place.owner) else _replica_is_unchanged)(
-            facts, copy=place
+        verdict = (run_loses_no_data if cluster.responding_node(place.owner) else _replica_is_unchanged)(
+            cluster, copy=place
         )
         if not verdict.met:
             return verdict
     return MET
 
 
-def _replica_is_unchanged(facts: Cluster, *, copy: JobPlace) -> Verdict:
-    pool, datasets = pools_by_node(facts).get(copy.target), _datasets(facts, copy)
+def _replica_is_unchanged(cluster: Cluster, *, copy: JobPlace) -> Verdict:
+    pool, datasets = pools_by_node(cluster).get(copy.target), _datasets(cluster, copy)
     if pool is None or pool.unavailable(datasets):
         return unmet(f"the replica of guest {copy.guest} on {copy.target} could not be read")
     changed = next((name for name in datasets if name in pool.datasets and pool.has_changed(name) is not False), "")
     return unmet(f"{changed} on {copy.target} may have changed since the last replication") if changed else MET
 
 
-def jobs_with_existing_replica(facts: Cluster, wanted: Iterable[JobPlace]) -> frozenset[str]:
+def jobs_with_existing_replica(cluster: Cluster, wanted: Iterable[JobPlace]) -> frozenset[str]:
     """Return the jobs whose target already has at least one of the guest's volumes."""
-    seen = facts.replication
+    seen = cluster.replication
     found = set()
     for copy in wanted:
-        conf, target_pool = seen.configs.get(copy.guest), pools_by_node(facts).get(copy.target)
+        conf, target_pool = seen.configs.get(copy.guest), pools_by_node(cluster).get(copy.target)
         if conf is not None and seen.storages.is_read and target_pool is not None:
             volumes = replicated_datasets(copy.guest, conf, seen.storages.value)
             if not target_pool.datasets.keys().isdisjoint(volumes.values()):
@@ -207,12 +207,12 @@ def jobs_with_existing_replica(facts: Cluster, wanted: Iterable[JobPlace]) -> fr
 class _ReplicaChecker:
     """Checks any number of replicas against one set of facts. *placed* has those whose target has the storage."""
 
-    def __init__(self, facts: Cluster) -> None:
-        self._facts = facts
-        self._view = facts.replication
-        self._pools = pools_by_node(facts)
-        self._names = facts.names
-        self._without_zfs = {node.name for node in facts.responding_nodes if node.lacks_zfs}
+    def __init__(self, cluster: Cluster) -> None:
+        self._facts = cluster
+        self._view = cluster.replication
+        self._pools = pools_by_node(cluster)
+        self._names = cluster.names
+        self._without_zfs = {node.name for node in cluster.responding_nodes if node.lacks_zfs}
         self.placed: list[JobPlace] = []
 
     def check(self, copy: JobPlace) -> Iterator[Finding]:

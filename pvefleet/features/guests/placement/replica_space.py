@@ -43,17 +43,17 @@ class _TargetPool:
         return (self.top.used + added) / max(1, self.top.used + self.top.available)
 
 
-def capacity_findings(facts: Cluster, places: Iterable[JobPlace]) -> Iterator[Finding]:
+def capacity_findings(cluster: Cluster, places: Iterable[JobPlace]) -> Iterator[Finding]:
     """Yield a finding for each pool that cannot take all of its new replicas and keep its reserve."""
-    for pool in _target_pools(facts, places):
+    for pool in _target_pools(cluster, places):
         if problem := _overflow(pool) or _reserve_shortfall(pool):
             evidence = [f"job {volume.job}: {size(volume.size)}" for volume in pool.volumes]
             yield NO_SPACE_FOR_REPLICAS.finding(pool.node, problem, evidence)
 
 
-def usage_lines(facts: Cluster, places: Iterable[JobPlace]) -> tuple[str, ...]:
+def usage_lines(cluster: Cluster, places: Iterable[JobPlace]) -> tuple[str, ...]:
     """Return a line with the usage of the target pools after the first runs; none if no volume is sent in full."""
-    pools = sorted(_target_pools(facts, places), key=lambda pool: -pool.used_share(pool.added))
+    pools = sorted(_target_pools(cluster, places), key=lambda pool: -pool.used_share(pool.added))
     usages = [f"{pool.top.name} on {pool.node} {_growth(pool)}" for pool in pools]
     return (f"ZFS pool usage rises: {listed(usages)}",) if usages else ()
 
@@ -85,9 +85,9 @@ def _reserve_shortfall(pool: _TargetPool) -> str:
     )
 
 
-def _target_pools(facts: Cluster, places: Iterable[JobPlace]) -> list[_TargetPool]:
+def _target_pools(cluster: Cluster, places: Iterable[JobPlace]) -> list[_TargetPool]:
     """Return the pools that receive volumes which they do not have yet. Nodes that were not read are omitted."""
-    view, pools = facts.replication, pools_by_node(facts)
+    view, pools = cluster.replication, pools_by_node(cluster)
     volumes: dict[tuple[str, Dataset], list[_NewVolume]] = defaultdict(list)
     for place in places:
         conf, source, target = view.configs.get(place.guest), pools.get(place.owner), pools.get(place.target)

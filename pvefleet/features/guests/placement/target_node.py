@@ -164,45 +164,45 @@ def _reservation_advice(pool: Pool, pool_name: str) -> str:
     return ""
 
 
-def target_node(facts: Cluster, name: str) -> TargetNode:
+def target_node(cluster: Cluster, name: str) -> TargetNode:
     """Return the node *name* with its current capacity, as a copy on which the caller may place guests."""
-    node = copy(_read(facts, name))
+    node = copy(_read(cluster, name))
     node.space = dict(node.space)
     return node
 
 
 @cached_per_facts
-def _read(facts: Cluster, name: str) -> TargetNode:
-    node = _as_configured(facts, name) if facts.is_config_only else _as_polled(facts, name)
-    storages = facts.storages.or_else({})
-    node.stopped_storages = stopped_storages(facts, name)
+def _read(cluster: Cluster, name: str) -> TargetNode:
+    node = _as_configured(cluster, name) if cluster.is_config_only else _as_polled(cluster, name)
+    storages = cluster.storages.or_else({})
+    node.stopped_storages = stopped_storages(cluster, name)
     node.unknown_sharing = frozenset(storage.id for storage in storages.values() if is_sharing_unknown(storage))
     return node
 
 
-def _as_polled(facts: Cluster, name: str) -> TargetNode:
-    node = facts.responding_node(name)
+def _as_polled(cluster: Cluster, name: str) -> TargetNode:
+    node = cluster.responding_node(name)
     if node is None or not node.has(ROOM):
-        return TargetNode(name, pool_of(facts, name), None, None)
+        return TargetNode(name, pool_of(cluster, name), None, None)
     room = node[ROOM]
     storages, mappings = room.storages.or_none, room.mappings.or_none
     return TargetNode(
         name=name,
-        pool=pool_of(facts, name),
+        pool=pool_of(cluster, name),
         machinery=room.machinery.or_none,
         storages=None if storages is None else frozenset(row.name for row in storages if row.status == "active"),
         mapped=_mapped_on(node.pve_name, mappings),
         qemu=room.qemu.or_none,
         files=room.files.or_none,
         host_paths=room.host_paths.or_none,
-        storage_problem=write_problem(facts, name),
+        storage_problem=write_problem(cluster, name),
     )
 
 
-def _as_configured(facts: Cluster, name: str) -> TargetNode:
+def _as_configured(cluster: Cluster, name: str) -> TargetNode:
     """Return the node with the storages, mappings and jobs that /etc/pve gives it. Its hardware remains a doubt."""
-    view = facts.replication
-    defined, room = view.storages.or_none, facts.nodes[0].get(ROOM)
+    view = cluster.replication
+    defined, room = view.storages.or_none, cluster.nodes[0].get(ROOM)
     allowed = (storage for storage in (defined or {}).values() if not storage.nodes or name in storage.nodes)
     enabled = frozenset(storage.id for storage in allowed if not storage.disabled)
     mapped = _mapped_on(name, room.mappings.or_none if room else None)

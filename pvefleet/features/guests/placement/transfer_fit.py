@@ -32,20 +32,22 @@ READS = frozenset({HOST_KEY, NODE_LOGINS, TRANSFER_NETWORKS})
 _KEY = "/root/.ssh/id_rsa"
 
 
-def transfer_findings(facts: Cluster, pairs: Iterable[tuple[str, str]], purpose: str = MIGRATION) -> Iterator[Finding]:
+def transfer_findings(
+    cluster: Cluster, pairs: Iterable[tuple[str, str]], purpose: str = MIGRATION
+) -> Iterator[Finding]:
     """Yield the findings of a plan about these pairs of source and target. An untested path blocks nothing."""
-    found = (finding for pair in sorted(set(pairs)) for finding in _pair_findings(facts, *pair, purpose))
+    found = (finding for pair in sorted(set(pairs)) for finding in _pair_findings(cluster, *pair, purpose))
     return iter(dict.fromkeys(found))
 
 
-def transfer_obstacles(facts: Cluster, source: str, target: str, purpose: str) -> Iterator[Obstacle]:
+def transfer_obstacles(cluster: Cluster, source: str, target: str, purpose: str) -> Iterator[Obstacle]:
     """Yield why a MIGRATION or REPLICATION from *source* to *target* is known to fail."""
-    if obstacle := network_obstacle(facts, source, target, purpose):
+    if obstacle := network_obstacle(cluster, source, target, purpose):
         yield obstacle
-    for login in _logins(facts, source, target, purpose):
+    for login in _logins(cluster, source, target, purpose):
         if login.status and not login.timed_out:
             why = f"{source} cannot log in to {target} at {login.address}"
-            cause, fix = _login_failure(source, facts.node(target), login)
+            cause, fix = _login_failure(source, cluster.node(target), login)
             yield Obstacle(f"{why}: {cause}", fix=fix)
         elif login.greeting:
             why = f"root's shell on {target} prints text into the data that {source} reads: {login.greeting}"
@@ -54,9 +56,9 @@ def transfer_obstacles(facts: Cluster, source: str, target: str, purpose: str) -
 
 
 @cached_per_facts
-def network_obstacle(facts: Cluster, source: str, target: str, purpose: str) -> Obstacle | None:
+def network_obstacle(cluster: Cluster, source: str, target: str, purpose: str) -> Obstacle | None:
     """Check that *target* has exactly one address in the network that the datacenter.cfg of *source* sets."""
-    here, there = (_networks(facts.responding_node(name)) for name in (source, target))
+    here, there = (_networks(cluster.responding_node(name)) for name in (source, target))
     if not (here and there and (network := here.network_for(purpose))):
         return None
     if len(addresses := there.addresses_in(network)) == 1:
@@ -70,22 +72,22 @@ def network_obstacle(facts: Cluster, source: str, target: str, purpose: str) -> 
     return Obstacle(f"{target} has {has} in the {setting} network {network}", fix=fix)
 
 
-def transfer_network_findings(facts: Cluster, source: str, target: str) -> Iterator[Finding]:
+def transfer_network_findings(cluster: Cluster, source: str, target: str) -> Iterator[Finding]:
     """Yield a finding for each network of *source* in which *target* cannot receive guests."""
-    obstacles = (network_obstacle(facts, source, target, purpose) for purpose in (MIGRATION, REPLICATION))
+    obstacles = (network_obstacle(cluster, source, target, purpose) for purpose in (MIGRATION, REPLICATION))
     for obstacle in dict.fromkeys(filter(None, obstacles)):
         yield TRANSFERS_WOULD_FAIL.finding(target, obstacle.why, fix=obstacle.fix)
 
 
-def _pair_findings(facts: Cluster, source: str, target: str, purpose: str) -> Iterator[Finding]:
-    here, there = facts.responding_node(source), facts.responding_node(target)
+def _pair_findings(cluster: Cluster, source: str, target: str, purpose: str) -> Iterator[Finding]:
+    here, there = cluster.responding_node(source), cluster.responding_node(target)
     if here is None or there is None or here is there:
         return
     if outdated_key := tuple(host_key_findings(there)):
         yield from outdated_key
-    elif obstacle := next(transfer_obstacles(facts, source, target, purpose), None):
+    elif obstacle := next(transfer_obstacles(cluster, source, target, purpose), None):
         yield TRANSFERS_WOULD_FAIL.finding(target, obstacle.why, fix=obstacle.fix)
-    elif why := _why_untested(here, tuple(_logins(facts, source, target, purpose))):
+    elif why := _why_untested(here, tuple(_logins(cluster, source, target, purpose))):
         problem = Problem(ProblemKind.FAILED, why)
         yield from doubt_notes(here, (Seen(f"the result of an SSH login to {target}", problem=problem),))
     yield from doubt_notes(here, (here.get(NODE_LOGINS), here.get(TRANSFER_NETWORKS)))
@@ -103,11 +105,11 @@ def _networks(node: ClusterNode | None) -> TransferNetworks | None:
     return seen.or_none if seen else None
 
 
-def _logins(facts: Cluster, source: str, target: str, purpose: str) -> Iterator[NodeLogin]:
-    here = facts.responding_node(source)
+def _logins(cluster: Cluster, source: str, target: str, purpose: str) -> Iterator[NodeLogin]:
+    here = cluster.responding_node(source)
     seen, networks = here.get(NODE_LOGINS) if here else None, _networks(here)
     used = ("", networks.network_for(purpose) if networks else "")
-    name = facts.names.in_cluster(target)
+    name = cluster.names.in_cluster(target)
     return (login for login in (seen.or_else(()) if seen else ()) if login.node == name and login.network in used)
 
 

@@ -47,23 +47,23 @@ def attached_disks(guest: Guest) -> dict[str, str]:
     return {key: volume for key, volume in volumes if _DISK.fullmatch(volume)}
 
 
-def volume_obstacles(facts: Cluster, guest: Guest) -> Iterator[Obstacle]:
+def volume_obstacles(cluster: Cluster, guest: Guest) -> Iterator[Obstacle]:
     """Yield why the guest's node cannot open its disks."""
-    storages = node_storages(facts, guest.node)
+    storages = node_storages(cluster, guest.node)
     if storages is None or guest.outside:
         return
-    yield from filter(None, (misplaced_disks(facts, guest),))
+    yield from filter(None, (misplaced_disks(cluster, guest),))
     for key, volume in attached_disks(guest).items():
         # Only a VM checks the content type of every storage when it starts.
         if obstacle := storages.obstacle(key, volume.partition(":")[0], "images" if guest.type == "qemu" else ""):
             yield obstacle
-        elif has_volume(facts, guest.node, volume) is False:
-            yield _missing_volume(facts, guest, key, volume)
+        elif has_volume(cluster, guest.node, volume) is False:
+            yield _missing_volume(cluster, guest, key, volume)
 
 
-def misplaced_disks(facts: Cluster, guest: Guest) -> Obstacle | None:
+def misplaced_disks(cluster: Cluster, guest: Guest) -> Obstacle | None:
     """Return an obstacle if the node of a stopped guest has none of its local disks, and another node has them all."""
-    storages = facts.storages.or_else({})
+    storages = cluster.storages.or_else({})
     if guest.state is not GuestState.STOPPED:
         return None
     disks = [
@@ -71,20 +71,20 @@ def misplaced_disks(facts: Cluster, guest: Guest) -> Obstacle | None:
         for volume in attached_disks(guest).values()
         if (storage := storages.get(volume.partition(":")[0])) and is_local(storage)
     ]
-    if not disks or any(has_volume(facts, guest.node, volume) is not False for volume in disks):
+    if not disks or any(has_volume(cluster, guest.node, volume) is not False for volume in disks):
         return None
-    if not (holders := _nodes_with(facts, disks)):
+    if not (holders := _nodes_with(cluster, disks)):
         return None
     why = f"the guest's configuration is on {guest.node}, but its disks ({listed(disks)}) are on {listed(holders)}"
-    return Obstacle(why, Need.VOLUME, fix=tuple(step for node in holders for step in _return_to(facts, guest, node)))
+    return Obstacle(why, Need.VOLUME, fix=tuple(step for node in holders for step in _return_to(cluster, guest, node)))
 
 
-def leftover_snapshots(facts: Cluster, guest: Guest, name: str, disks: Mapping[str, str]) -> Iterator[Obstacle]:
+def leftover_snapshots(cluster: Cluster, guest: Guest, name: str, disks: Mapping[str, str]) -> Iterator[Obstacle]:
     """Yield the *disks* that still have the temporary snapshot *name* of a killed task.
 
     ZFS disks need ZFS, LVM-thin needs LOCAL_VOLUMES, and the other storages need VOLUMES.
     """
-    storages, pool = facts.storages.or_else({}), pool_of(facts, guest.node)
+    storages, pool = cluster.storages.or_else({}), pool_of(cluster, guest.node)
     for key, volume in disks.items() if name not in expected_snapshots(guest) else ():
         storage, _, disk = volume.partition(":")
         backend = backend_of(storages[storage]) if storage in storages else None
@@ -93,27 +93,27 @@ def leftover_snapshots(facts: Cluster, guest: Guest, name: str, disks: Mapping[s
             exists = any(snapshot.name == name for snapshot in pool.snapshots.get(dataset, ()))
             argv = ("zfs", "destroy", f"{dataset}@{name}")
         elif backend is Backend.LVM_THIN:
-            exists = bool(has_volume(facts, guest.node, f"{storage}:snap_{disk}_{name}"))
+            exists = bool(has_volume(cluster, guest.node, f"{storage}:snap_{disk}_{name}"))
             argv = ("lvremove", "-y", f"{storages[storage].get('vgname')}/snap_{disk}_{name}")
         else:
-            if is_snapshot_listed(facts, guest.node, volume, name):
+            if is_snapshot_listed(cluster, guest.node, volume, name):
                 text = "Show the command that removes the snapshot"
                 show = pvefleet_step(text, TaskCall("snapshot.orphans --guests", guest.vmid))
                 yield Obstacle(f"an interrupted task has left the snapshot {name} of {key}", fix=(show,))
             continue
         if exists:
-            proof = snapshot_is_unreferenced(facts, node=guest.node, volume=volume, name=name)
+            proof = snapshot_is_unreferenced(cluster, node=guest.node, volume=volume, name=name)
             deletion = Deletion(guest.node, join(argv), search_command(volume), proof)
             remove = deletion.step(f"Remove the snapshot on {guest.node}")
             yield Obstacle(f"an interrupted task has left the snapshot {argv[-1]} of {key}", fix=(remove,))
 
 
-def cloud_init_images(facts: Cluster, guest: Guest, node: str, storage_map: StorageMap) -> tuple[str, ...]:
+def cloud_init_images(cluster: Cluster, guest: Guest, node: str, storage_map: StorageMap) -> tuple[str, ...]:
     """Return the guest's cloud-init images that already exist on local storages of *node*. They block a migration.
 
     An image on ZFS is given as its dataset, and any other image as its volume ID.
     """
-    storages, pool, found = facts.storages.value, pool_of(facts, node), []
+    storages, pool, found = cluster.storages.value, pool_of(cluster, node), []
     for key, value in guest.conf.options if guest.conf else ():
         if f"vm-{guest.vmid}-cloudinit" not in value or not is_volume(key):
             continue
@@ -127,7 +127,7 @@ def cloud_init_images(facts: Cluster, guest: Guest, node: str, storage_map: Stor
         if backend_of(target) is Backend.ZFS:
             if pool and dataset_of(image, storages) in pool.datasets:
                 found.append(dataset_of(image, storages))
-        elif has_volume(facts, node, image):
+        elif has_volume(cluster, node, image):
             found.append(image)
     return tuple(found)
 
@@ -142,19 +142,19 @@ def image_removal_argv(image: str) -> tuple[str, ...]:
     return ("pvesm", "free", image) if is_image_volume_id(image) else ("zfs", "destroy", image)
 
 
-def old_image_obstacles(facts: Cluster, guest: Guest, node: str) -> Iterator[Obstacle]:
+def old_image_obstacles(cluster: Cluster, guest: Guest, node: str) -> Iterator[Obstacle]:
     """Yield an obstacle for each of the :func:`cloud_init_images` on *node*."""
-    for image in cloud_init_images(facts, guest, node, SAME_STORAGES):
+    for image in cloud_init_images(cluster, guest, node, SAME_STORAGES):
         text = f"Remove the image, which every start creates again, on {node}"
-        proof = volume_is_stale_copy(facts, node=node, volume=image)
+        proof = volume_is_stale_copy(cluster, node=node, volume=image)
         remove = Deletion(node, join(image_removal_argv(image)), search_command(image), proof).step(text)
         yield Obstacle(f"the old cloud-init image {image} on {node} blocks the migration", fix=(remove,))
 
 
-def volumes_are_absent(facts: Cluster, *, node: str, volumes: Iterable[str]) -> Verdict:
+def volumes_are_absent(cluster: Cluster, *, node: str, volumes: Iterable[str]) -> Verdict:
     """Check that none of these local volumes exists on *node*."""
     for volume in volumes:
-        exists = has_volume(facts, node, volume)
+        exists = has_volume(cluster, node, volume)
         if exists is None:
             return unmet(f"storage {volume.partition(':')[0]} could not be listed on {node}")
         if exists:
@@ -162,9 +162,9 @@ def volumes_are_absent(facts: Cluster, *, node: str, volumes: Iterable[str]) -> 
     return MET
 
 
-def missing_base_volumes(facts: Cluster, place: JobPlace) -> Iterator[Obstacle]:
+def missing_base_volumes(cluster: Cluster, place: JobPlace) -> Iterator[Obstacle]:
     """Yield the linked clones that a job cannot send: ``zfs recv`` needs their base volume on the target."""
-    view, source, target = facts.replication, pool_of(facts, place.owner), pool_of(facts, place.target)
+    view, source, target = cluster.replication, pool_of(cluster, place.owner), pool_of(cluster, place.target)
     if not (source and target and view.storages.or_none and (conf := view.configs.get(place.guest))):
         return
     for volume, dataset in replicated_datasets(place.guest, conf, view.storages.value).items():
@@ -179,19 +179,19 @@ def missing_base_volumes(facts: Cluster, place: JobPlace) -> Iterator[Obstacle]:
             yield Obstacle(f"{volume} is a linked clone, and {place.target} lacks its base volume", fix=fix)
 
 
-def unlisted_storage_findings(facts: Cluster, guests: Iterable[Guest]) -> Iterator[Finding]:
+def unlisted_storage_findings(cluster: Cluster, guests: Iterable[Guest]) -> Iterator[Finding]:
     """Yield a finding for each local storage of these guests that could not be listed. The finding blocks no plan."""
     used = {(guest.node, volume.partition(":")[0]) for guest in guests for volume in attached_disks(guest).values()}
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         if (seen := node.get(LOCAL_VOLUMES)) and any(name == node.name for name, _ in used):
             listings = (listing for name, listing in seen.or_else({}).items() if (node.name, name) in used)
             yield from doubt_notes(node, (seen, *listings))
 
 
-def has_volume(facts: Cluster, name: str, volume: str) -> bool | None:
+def has_volume(cluster: Cluster, name: str, volume: str) -> bool | None:
     """Return whether the node *name* has a local volume; None if that is unknown."""
     storage, _, path = volume.partition(":")
-    node, storages = facts.responding_node(name), node_storages(facts, name)
+    node, storages = cluster.responding_node(name), node_storages(cluster, name)
     defined = storages.defined.get(storage) if storages else None
     if storages and defined and defined.nodes and storages.pve_name not in defined.nodes:
         return False
@@ -200,36 +200,36 @@ def has_volume(facts: Cluster, name: str, volume: str) -> bool | None:
     return None if listing is None or not listing.is_read else path.rpartition("/")[2] in listing.value
 
 
-def _members(facts: Cluster) -> list[str]:
-    return [node.name for node in facts.nodes if node.name not in facts.outside_hosts]
+def _members(cluster: Cluster) -> list[str]:
+    return [node.name for node in cluster.nodes if node.name not in cluster.outside_hosts]
 
 
-def _nodes_with(facts: Cluster, volumes: list[str]) -> list[str]:
-    return [node for node in _members(facts) if all(has_volume(facts, node, volume) for volume in volumes)]
+def _nodes_with(cluster: Cluster, volumes: list[str]) -> list[str]:
+    return [node for node in _members(cluster) if all(has_volume(cluster, node, volume) for volume in volumes)]
 
 
-def _missing_volume(facts: Cluster, guest: Guest, key: str, volume: str) -> Obstacle:
+def _missing_volume(cluster: Cluster, guest: Guest, key: str, volume: str) -> Obstacle:
     why, storage = f"{key} needs {volume}, which does not exist on {guest.node}", volume.partition(":")[0]
     backups = pvefleet_step("list the backups", TaskCall("guest.backups", guest.vmid), condition="If the disk is lost")
-    if holders := _nodes_with(facts, [volume]):
+    if holders := _nodes_with(cluster, [volume]):
         copy = manual_step(f"Copy the volume to {guest.node} with pvesm export and pvesm import")
         show = native_step(f"Show it on {holders[0]}", f"pvesm list {storage} --vmid {guest.vmid}", node=holders[0])
         return Obstacle(f"{why}, but on {listed(holders)}", Need.VOLUME, fix=(copy, show))
-    if unread := [node for node in _members(facts) if has_volume(facts, node, volume) is None]:
+    if unread := [node for node in _members(cluster) if has_volume(cluster, node, volume) is None]:
         check = pvefleet_step(f"Check {listed(unread)}", TaskCall("cluster.status"))
         return Obstacle(f"{why}; {listed(unread)} could not be searched", Need.VOLUME, fix=(check, backups))
     text = f"Check on {guest.node} that the storage is mounted and that the volume was not renamed"
     return Obstacle(why, Need.VOLUME, fix=(native_step(text, f"pvesm list {storage}", node=guest.node), backups))
 
 
-def _return_to(facts: Cluster, guest: Guest, node: str) -> Fix:
+def _return_to(cluster: Cluster, guest: Guest, node: str) -> Fix:
     """Return the steps that bring the configuration to the *node* that has the disks."""
     vmid, condition = guest.vmid, f"If the guest last ran on {node}"
-    if facts.replication.jobs_of(vmid):
+    if cluster.replication.jobs_of(vmid):
         # A move of the file would reverse the job, which could then overwrite a newer replica.
         command = TaskCall("guest.switchover --guests", vmid, "--to", node)
         return (pvefleet_step(f"Recover the guest from its replica on {node}", command),)
-    names = facts.names
+    names = cluster.names
     old, new = (f"/etc/pve/nodes/{names.in_cluster(name)}/{_DIRECTORIES[guest.type]}/" for name in (guest.node, node))
     text = f"move its configuration back, on {node}"
     move = native_step(text, join(("mv", "-n", f"{old}{vmid}.conf", new)), node=node, condition=condition)

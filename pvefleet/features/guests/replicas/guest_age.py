@@ -16,12 +16,12 @@ _MAX_JOB_STALL = 86400
 """The seconds by which a guest's configuration may be newer than a replica that only its job vouches for."""
 
 
-def known_since(facts: Cluster, guest: Guest) -> int:
+def known_since(cluster: Cluster, guest: Guest) -> int:
     """Return the earliest Unix time at which the guest certainly existed under its VMID.
 
     The creation time proves nothing, because a clone and a restored guest have that of their original.
     """
-    view, proofs = facts.replication, [guest.config_changed_at]
+    view, proofs = cluster.replication, [guest.config_changed_at]
     if guest.conf is not None:
         # Neither a clone nor a restore copies snapshots.
         proofs += [registration_time(guest.conf), *(snapshot.snaptime or 0 for snapshot in guest.conf.snapshots)]
@@ -32,15 +32,15 @@ def known_since(facts: Cluster, guest: Guest) -> int:
     if owner and owner.states:
         states = (owner.states.get((guest.vmid, job.target)) for job in jobs)
         proofs += [state.last_sync for state in states if state]
-    migration = _last_migrations(facts).get(str(guest.vmid))
+    migration = _last_migrations(cluster).get(str(guest.vmid))
     if migration and 0 < guest.config_changed_at <= (migration.endtime or 0):
         proofs.append(migration.upid.starttime)
     return min(filter(None, proofs), default=_NEVER)
 
 
 @cached_per_facts
-def _last_migrations(facts: Cluster) -> Mapping[str, Task]:
+def _last_migrations(cluster: Cluster) -> Mapping[str, Task]:
     """Return each guest's last migration, which has rewritten both its configuration and its job after its replica."""
-    histories = (seen.value for node in facts.responding_nodes if (seen := node.get(TASK_HISTORY)) and seen.is_read)
+    histories = (seen.value for node in cluster.responding_nodes if (seen := node.get(TASK_HISTORY)) and seen.is_read)
     tasks = (task for history in histories for task in history.tasks if task.upid.type in ("qmigrate", "vzmigrate"))
     return {task.upid.id: task for task in sorted(tasks, key=lambda task: task.upid.starttime) if task.succeeded}

@@ -38,33 +38,33 @@ def settings_of(job: ReplicationJob, wanted: str = "", replaced: str | None = No
 
 
 @cached_per_facts
-def quorate_view(facts: Cluster) -> ReplicationView | None:
+def quorate_view(cluster: Cluster) -> ReplicationView | None:
     """Return a quorate node's view of replication, with hosts.toml node names; None if no such node was read.
 
     A saved configuration counts as such a view. No change is planned from it.
     """
-    seen = facts.replication
+    seen = cluster.replication
     speaker = seen.owners.get(seen.read_from)
     is_authoritative = seen.is_config_only or (speaker is not None and speaker.quorate)
     return seen if seen.file is not None and is_authoritative else None
 
 
-def quorate_jobs(facts: Cluster) -> tuple[ReplicationJob, ...] | None:
+def quorate_jobs(cluster: Cluster) -> tuple[ReplicationJob, ...] | None:
     """Return the jobs of :func:`quorate_view`, sorted by guest and job number."""
-    view = quorate_view(facts)
+    view = quorate_view(cluster)
     return view.jobs if view else None
 
 
-def require_quorate_view(facts: Cluster) -> ReplicationView:
+def require_quorate_view(cluster: Cluster) -> ReplicationView:
     """Return :func:`quorate_view`. Raise Refused if no quorate node was read."""
-    view = quorate_view(facts)
+    view = quorate_view(cluster)
     if view is None:
-        raise Refused(f"{_NOT_READ}: {_why_not_read(facts)}")
+        raise Refused(f"{_NOT_READ}: {_why_not_read(cluster)}")
     return view
 
 
-def _why_not_read(facts: Cluster) -> str:
-    for node in sorted(facts.responding_nodes, key=lambda node: not node.is_known_quorate):
+def _why_not_read(cluster: Cluster) -> str:
+    for node in sorted(cluster.responding_nodes, key=lambda node: not node.is_known_quorate):
         of_file = node.replication_jobs.problem if node.has(REPLICATION) else None
         if problem := node.quorum.problem or node.pmxcfs.problem or of_file:
             return f"on {node.name}, {problem.message}"
@@ -100,18 +100,18 @@ def pvesr_node(view: ReplicationView, guest: int) -> str:
     return owner if owner in view.owners and view.owners[owner].quorate else view.read_from
 
 
-def job_is_disabled(facts: Cluster, *, job: str) -> Verdict:
+def job_is_disabled(cluster: Cluster, *, job: str) -> Verdict:
     """Check that the job no longer runs, because it is disabled or has been removed."""
-    view = quorate_view(facts)
+    view = quorate_view(cluster)
     if view is None:
         return unmet(_NOT_READ)
     found = view.jobs_by_id.get(job)
     return MET if found is None or found.disabled else unmet(f"replication job {job} is enabled")
 
 
-def job_is_enabled(facts: Cluster, *, job: str) -> Verdict:
+def job_is_enabled(cluster: Cluster, *, job: str) -> Verdict:
     """Check that the job exists and is enabled."""
-    view = quorate_view(facts)
+    view = quorate_view(cluster)
     if view is None:
         return unmet(_NOT_READ)
     found = view.jobs_by_id.get(job)
@@ -121,10 +121,10 @@ def job_is_enabled(facts: Cluster, *, job: str) -> Verdict:
 
 
 def job_has_settings(
-    facts: Cluster, *, job: str, target: str, settings: JobSettings, replaced: str | None = None
+    cluster: Cluster, *, job: str, target: str, settings: JobSettings, replaced: str | None = None
 ) -> Verdict:
     """Check that the job exists with this target and these settings. *replaced* is its comment before the change."""
-    view = quorate_view(facts)
+    view = quorate_view(cluster)
     if view is None:
         return unmet(_NOT_READ)
     found = view.jobs_by_id.get(job)
@@ -138,9 +138,9 @@ def job_has_settings(
     )
 
 
-def jobs_are_removed(facts: Cluster, *, jobs: tuple[str, ...]) -> Verdict:
+def jobs_are_removed(cluster: Cluster, *, jobs: tuple[str, ...]) -> Verdict:
     """Check that the jobs have been removed completely."""
-    view = quorate_view(facts)
+    view = quorate_view(cluster)
     if view is None:
         return unmet(_NOT_READ)
     found = next((job for job in view.jobs if job.id in jobs), None)
@@ -152,9 +152,9 @@ def jobs_are_removed(facts: Cluster, *, jobs: tuple[str, ...]) -> Verdict:
     return unmet(f"replication job {found.id} still exists{failed}")
 
 
-def jobs_marked_for_removal(facts: Cluster, *, jobs: tuple[str, ...], how: str) -> Verdict:
+def jobs_marked_for_removal(cluster: Cluster, *, jobs: tuple[str, ...], how: str) -> Verdict:
     """Check that each job is removed, or is marked for removal as *how*: ``full`` or ``local``."""
-    view = quorate_view(facts)
+    view = quorate_view(cluster)
     if view is None:
         return unmet(_NOT_READ)
     found = next((job for job in view.jobs if job.id in jobs and job.remove_job != how), None)

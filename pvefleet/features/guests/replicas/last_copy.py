@@ -31,45 +31,45 @@ _IF_POOL_IS_LOST = manual_step(
 )
 
 
-def findings(facts: Cluster, removed: Iterable[tuple[int, str]], *, overwritten: bool = False) -> Iterator[Finding]:
+def findings(cluster: Cluster, removed: Iterable[tuple[int, str]], *, overwritten: bool = False) -> Iterator[Finding]:
     """Yield a finding for each guest that would lose the last copy of its data.
 
     Args:
-        facts: must hold REPLICATION, GUEST_CONFIGS and ZFS.
+        cluster: must hold REPLICATION, GUEST_CONFIGS and ZFS.
         removed: pairs of a VMID and a node that loses its volumes of that guest. All of them are removed together.
         overwritten: a replication run would destroy the data. A run cannot overwrite a volume that is not a replica.
     """
     nodes: dict[int, list[str]] = {}
     for vmid, node in removed:
         nodes.setdefault(vmid, []).append(node)
-    state = _replica_state(facts)
+    state = _replica_state(cluster)
     for vmid, losing in nodes.items():
         for node in losing:
-            hidden = _pool_hiding_replica(facts, vmid, node)
+            hidden = _pool_hiding_replica(cluster, vmid, node)
             if found := state.loss(vmid, node, losing, hidden, overwritten=overwritten):
                 yield found
                 break
 
 
-def _pool_hiding_replica(facts: Cluster, vmid: int, node: str) -> UnavailablePool | None:
+def _pool_hiding_replica(cluster: Cluster, vmid: int, node: str) -> UnavailablePool | None:
     """Return the unavailable pool in which *node* may have a copy that the guest depends on.
 
     Many nodes never had the pool. Without a job to the node, it matters only if the owner lacks the guest's disks.
     """
-    state = _replica_state(facts)
+    state = _replica_state(cluster)
     pool, disks = state.pools.get(node), state.disks(vmid)
     if pool is None or (disks is not None and not pool.unavailable(disks)):
         return None
     if (vmid, node) in state.targets:
-        return pool.unavailable(disks) if disks else unavailable_for_guest(facts, node, vmid)
+        return pool.unavailable(disks) if disks else unavailable_for_guest(cluster, node, vmid)
     owner_pool = state.pools.get(state.view.node_of(vmid))
     is_lacking = owner_pool is not None and any(name not in owner_pool.datasets for name in disks or ())
-    return unavailable_for_guest(facts, node, vmid) if is_lacking else None
+    return unavailable_for_guest(cluster, node, vmid) if is_lacking else None
 
 
-def no_last_copy_lost(facts: Cluster, *, removed: Iterable[tuple[int, str]], overwritten: bool = False) -> Verdict:
+def no_last_copy_lost(cluster: Cluster, *, removed: Iterable[tuple[int, str]], overwritten: bool = False) -> Verdict:
     """Check that no guest loses the last copy of its data. The arguments are as for :func:`findings`."""
-    first = next(findings(facts, removed, overwritten=overwritten), None)
+    first = next(findings(cluster, removed, overwritten=overwritten), None)
     return MET if first is None else unmet(first.message)
 
 
@@ -79,31 +79,31 @@ def replicas_of_jobs(view: ReplicationView, jobs: Collection[str]) -> tuple[tupl
     return tuple((job.guest, effective_target(view, job)) for job in going)
 
 
-def replicas_on_nodes(facts: Cluster, nodes: Collection[str]) -> tuple[tuple[int, str], ...]:
+def replicas_on_nodes(cluster: Cluster, nodes: Collection[str]) -> tuple[tuple[int, str], ...]:
     """Return the replicas, as VMID and node, that *nodes* may hold for the guests of other nodes."""
-    state = _replica_state(facts)
+    state = _replica_state(cluster)
     guests = (vmid for vmid, (owner, _) in state.view.guests.or_else({}).items() if owner not in nodes)
     return tuple(
         (vmid, node) for vmid in guests for node in nodes if node in state.pools or (vmid, node) in state.targets
     )
 
 
-def data_survives_node_removal(facts: Cluster, *, nodes: Collection[str]) -> Verdict:
+def data_survives_node_removal(cluster: Cluster, *, nodes: Collection[str]) -> Verdict:
     """Check that every guest keeps its data if *nodes* are removed with all their volumes."""
-    return no_last_copy_lost(facts, removed=replicas_on_nodes(facts, nodes))
+    return no_last_copy_lost(cluster, removed=replicas_on_nodes(cluster, nodes))
 
 
-def data_survives_job_removal(facts: Cluster, *, jobs: Collection[str]) -> Verdict:
+def data_survives_job_removal(cluster: Cluster, *, jobs: Collection[str]) -> Verdict:
     """Check that every guest keeps its data if *jobs* are removed with their replicas."""
-    seen = facts.replication
+    seen = cluster.replication
     if seen.file is None:
         return unmet("replication.cfg could not be read")
-    return no_last_copy_lost(facts, removed=replicas_of_jobs(seen, jobs))
+    return no_last_copy_lost(cluster, removed=replicas_of_jobs(seen, jobs))
 
 
-def disks_missing_on_owner(facts: Cluster, vmid: int) -> tuple[str, ...]:
-    """Return the guest's disks that are known to be missing on its owner. *facts* are as for :func:`findings`."""
-    state = _replica_state(facts)
+def disks_missing_on_owner(cluster: Cluster, vmid: int) -> tuple[str, ...]:
+    """Return the guest's disks that are known to be missing on its owner. The facts are as for :func:`findings`."""
+    state = _replica_state(cluster)
     pool = state.pools.get(state.view.node_of(vmid))
     disks = state.disks(vmid) or frozenset()
     if pool is None:
@@ -237,15 +237,15 @@ class _ReplicaState:
 
 
 @cached_per_facts
-def _replica_state(facts: Cluster) -> _ReplicaState:
+def _replica_state(cluster: Cluster) -> _ReplicaState:
     without = {
         node.name: Pool({}, {}, node=node.name, states={})
-        for node in facts.responding_nodes
+        for node in cluster.responding_nodes
         if (zfs := node.get(ZFS)) and has_no_zfs(zfs.datasets)
     }
-    view = facts.replication
+    view = cluster.replication
     targets = frozenset((job.guest, effective_target(view, job)) for job in view.jobs)
-    return _ReplicaState(view, {**without, **pools_by_node(facts)}, targets)
+    return _ReplicaState(view, {**without, **pools_by_node(cluster)}, targets)
 
 
 def _lacks_copy(stake: _VolumesAtRisk, other_pool: Pool) -> str:

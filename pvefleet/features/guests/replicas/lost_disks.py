@@ -89,9 +89,9 @@ def without_disks(view: ReplicationView) -> Mapping[int, WithoutDisks]:
 
 
 @cached_per_facts
-def guests_without_disks(facts: Cluster) -> Mapping[int, WithoutDisks]:
-    """Return the cached result of :func:`without_disks` for *facts*."""
-    return without_disks(facts.replication)
+def guests_without_disks(cluster: Cluster) -> Mapping[int, WithoutDisks]:
+    """Return the cached result of :func:`without_disks` for *cluster*."""
+    return without_disks(cluster.replication)
 
 
 def _remaining_replicas(

@@ -28,18 +28,18 @@ def expected_snapshots(guest: Guest) -> set[str]:
 
 
 @cached_per_facts
-def pools_by_node(facts: Cluster) -> Mapping[str, Pool]:
+def pools_by_node(cluster: Cluster) -> Mapping[str, Pool]:
     """Return the pools of every node whose pools were read."""
-    found = {node.name: pool_of(facts, node.name) for node in facts.responding_nodes if node.get(ZFS)}
+    found = {node.name: pool_of(cluster, node.name) for node in cluster.responding_nodes if node.get(ZFS)}
     return {name: pool for name, pool in found.items() if pool is not None}
 
 
 @cached_per_facts
-def _names(facts: Cluster) -> Mapping[str, Mapping[str, frozenset[str]]]:
+def _names(cluster: Cluster) -> Mapping[str, Mapping[str, frozenset[str]]]:
     """Return each dataset's snapshot names by node. Cached, as a thousand datasets may have a hundred each."""
     return {
         node: {dataset: frozenset(snapshot.name for snapshot in taken) for dataset, taken in pool.snapshots.items()}
-        for node, pool in pools_by_node(facts).items()
+        for node, pool in pools_by_node(cluster).items()
     }
 
 
@@ -48,12 +48,12 @@ def zfs_datasets(conf: GuestConf | GuestSnapshot, storages: Mapping[str, Storage
     return tuple(dataset_of(volume.name, storages) for volume in local_disks(conf, storages) if volume.replicable)
 
 
-def datasets_without_snapshot(facts: Cluster, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
-    """Return the guest's existing datasets that lack *snapshot*. *facts* must hold ZFS and REPLICATION."""
-    pool, storages = pools_by_node(facts).get(guest.node), facts.storages.or_none
+def datasets_without_snapshot(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
+    """Return the guest's existing datasets that lack *snapshot*. The facts must hold ZFS and REPLICATION."""
+    pool, storages = pools_by_node(cluster).get(guest.node), cluster.storages.or_none
     if pool is None or storages is None:
         return ()
-    names = _names(facts)[guest.node]
+    names = _names(cluster)[guest.node]
     return tuple(
         name
         for name in zfs_datasets(snapshot, storages)
@@ -61,58 +61,58 @@ def datasets_without_snapshot(facts: Cluster, guest: Guest, snapshot: GuestSnaps
     )
 
 
-def snapshots_on_all_disks(facts: Cluster, guest: Guest, snapshots: Iterable[GuestSnapshot]) -> frozenset[str]:
+def snapshots_on_all_disks(cluster: Cluster, guest: Guest, snapshots: Iterable[GuestSnapshot]) -> frozenset[str]:
     """Return the snapshot names that exist on every disk that any of *snapshots* refers to.
 
     These snapshots are complete. A guest's snapshots mostly refer to the same few disks, so this costs little more than
     checking one snapshot.
     """
-    pool, storages = pools_by_node(facts).get(guest.node), facts.storages.or_none
+    pool, storages = pools_by_node(cluster).get(guest.node), cluster.storages.or_none
     if pool is None or storages is None:
         return frozenset()
     options = frozenset[tuple[str, str]]().union(*(snapshot.options for snapshot in snapshots))
     disks = zfs_datasets(GuestConf("", tuple(options), (), ()), storages)
-    found = [_names(facts)[guest.node].get(name, frozenset[str]()) for name in disks if name in pool.datasets]
+    found = [_names(cluster)[guest.node].get(name, frozenset[str]()) for name in disks if name in pool.datasets]
     return frozenset.intersection(*found) if found else frozenset()
 
 
-def jobs_of(facts: Cluster, guest: Guest) -> tuple[JobPlace, ...]:
+def jobs_of(cluster: Cluster, guest: Guest) -> tuple[JobPlace, ...]:
     """Return a guest's replication jobs, except for jobs that are being removed."""
-    jobs = (job for job in facts.replication.jobs_of(guest.vmid) if not job.remove_job)
+    jobs = (job for job in cluster.replication.jobs_of(guest.vmid) if not job.remove_job)
     return tuple(JobPlace(job.id, guest.node, job.target) for job in jobs)
 
 
-def jobs_to_run_first(facts: Cluster, guest: Guest) -> tuple[JobPlace, ...]:
+def jobs_to_run_first(cluster: Cluster, guest: Guest) -> tuple[JobPlace, ...]:
     """Return the guest's replication jobs that must run before Proxmox VE deletes any of its snapshots.
 
     This is needed after a rollback: the job's own snapshot is gone, and the next run needs a snapshot that both nodes
     have.
     """
-    if guest.node not in pools_by_node(facts):
+    if guest.node not in pools_by_node(cluster):
         return ()
-    return tuple(place for place in jobs_of(facts, guest) if not job_has_snapshot(facts, place=place).met)
+    return tuple(place for place in jobs_of(cluster, guest) if not job_has_snapshot(cluster, place=place).met)
 
 
-def job_has_snapshot(facts: Cluster, *, place: JobPlace) -> Verdict:
+def job_has_snapshot(cluster: Cluster, *, place: JobPlace) -> Verdict:
     """Check that every replicated disk has a snapshot of the job. Otherwise Proxmox VE runs the job first."""
-    return _on_every_disk(facts, place, f"{REPLICATION_PREFIX}{place.job}_")
+    return _on_every_disk(cluster, place, f"{REPLICATION_PREFIX}{place.job}_")
 
 
-def job_has_replicated(facts: Cluster, *, place: JobPlace) -> Verdict:
+def job_has_replicated(cluster: Cluster, *, place: JobPlace) -> Verdict:
     """Check that every disk has the snapshot of the job's last successful run.
 
     Any snapshot of the job would not prove this, because a run creates its snapshot before it copies the data.
     """
-    owner = facts.replication.owners.get(place.owner)
+    owner = cluster.replication.owners.get(place.owner)
     state = owner.states.get(place.key) if owner and owner.states else None
     if state is None or not state.last_sync:
         return unmet(f"job {place.job} has not replicated guest {place.guest} yet")
-    return _on_every_disk(facts, place, f"{REPLICATION_PREFIX}{place.job}_{state.last_sync}__")
+    return _on_every_disk(cluster, place, f"{REPLICATION_PREFIX}{place.job}_{state.last_sync}__")
 
 
-def _on_every_disk(facts: Cluster, place: JobPlace, prefix: str) -> Verdict:
+def _on_every_disk(cluster: Cluster, place: JobPlace, prefix: str) -> Verdict:
     """Check that every disk that the job replicates has a snapshot whose name starts with *prefix*."""
-    pool, seen = pools_by_node(facts).get(place.owner), facts.replication
+    pool, seen = pools_by_node(cluster).get(place.owner), cluster.replication
     conf = seen.configs.get(place.guest)
     if pool is None or not seen.storages.is_read or conf is None:
         return unmet(f"the disks of guest {place.guest} on {place.owner} could not be read")

@@ -27,7 +27,7 @@ _MAX_UNCOUNTED_SECONDS = 3600
 
 
 def estimate_copy(
-    facts: Cluster,
+    cluster: Cluster,
     guest: Guest,
     node: str,
     *,
@@ -36,20 +36,20 @@ def estimate_copy(
     storage_map: StorageMap = SAME_STORAGES,
 ) -> CopyEstimate:
     """Estimate the guest's migration to *node*. With *presynced*, its replica is updated before the guest stops."""
-    storages, needs = facts.storages.or_none, needs_of(facts, guest)
+    storages, needs = cluster.storages.or_none, needs_of(cluster, guest)
     if storages is None or not isinstance(needs, Needs):
         return CopyEstimate(downtime=None, is_incomplete=True)
-    migrating = migrating_guest(facts, guest, node, live=live and guest.state is GuestState.RUNNING)
-    datacenter = _datacenter_option(facts)
+    migrating = migrating_guest(cluster, guest, node, live=live and guest.state is GuestState.RUNNING)
+    datacenter = _datacenter_option(cluster)
     default = _limit(datacenter)
     memory = needs.memory if guest.type == "qemu" and migrating.running else 0
     disks, seconds, downtime = 0, memory / (default or ASSUMED_RATE), 0.0
     is_incomplete, is_downtime_known, limits = False, True, [default if memory else None]
     for volume in copied_volumes(replace(migrating, storage_map=storage_map), storages):
-        amount = _amount(volume, pool_of(facts, guest.node), pool_of(facts, node))
+        amount = _amount(volume, pool_of(cluster, guest.node), pool_of(cluster, node))
         if volume.is_replicated:
             # Replication ignores bwlimit.
-            limits.append(1e6 * (facts.replication.jobs_by_id[migrating.job].rate or 0))
+            limits.append(1e6 * (cluster.replication.jobs_by_id[migrating.job].rate or 0))
         else:
             limits.append(_storage_limit(volume.storages, default))
         duration = (amount or 0) / (limits[-1] or ASSUMED_RATE)
@@ -65,17 +65,17 @@ def estimate_copy(
 
 
 def estimate_promised(
-    facts: Cluster, promises: Iterable[GuestPromise], *, live: bool = True
+    cluster: Cluster, promises: Iterable[GuestPromise], *, live: bool = True
 ) -> dict[int, CopyEstimate]:
     """Return the estimates, by VMID, for the guests that are not yet on their promised nodes."""
     nodes = {promise.vmid: promise.node for promise in promises if promise.node}
-    moving = (guest for guest in facts.guests if nodes.get(guest.vmid, guest.node) != guest.node)
-    return {guest.vmid: estimate_copy(facts, guest, nodes[guest.vmid], live=live) for guest in moving}
+    moving = (guest for guest in cluster.guests if nodes.get(guest.vmid, guest.node) != guest.node)
+    return {guest.vmid: estimate_copy(cluster, guest, nodes[guest.vmid], live=live) for guest in moving}
 
 
-def estimate_replication(facts: Cluster, place: JobPlace, rate: float | None) -> CopyEstimate:
+def estimate_replication(cluster: Cluster, place: JobPlace, rate: float | None) -> CopyEstimate:
     """Estimate the next run of a job whose limit is *rate* MB/s. Replication ignores bwlimit."""
-    view, source, target = facts.replication, pool_of(facts, place.owner), pool_of(facts, place.target)
+    view, source, target = cluster.replication, pool_of(cluster, place.owner), pool_of(cluster, place.target)
     conf, limit = view.configs.get(place.guest), 1e6 * (rate or 0)
     if conf is None or not view.storages.is_read or source is None or target is None:
         return CopyEstimate(is_incomplete=True)
@@ -85,9 +85,9 @@ def estimate_replication(facts: Cluster, place: JobPlace, rate: float | None) ->
     return CopyEstimate(total, seconds=total / (limit or ASSUMED_RATE), limit=limit, is_incomplete=None in amounts)
 
 
-def longest_replication(facts: Cluster, rates: Mapping[JobPlace, float | None]) -> tuple[str, ...]:
+def longest_replication(cluster: Cluster, rates: Mapping[JobPlace, float | None]) -> tuple[str, ...]:
     """Return a plan's lines about the longest next run, unless it is short, and about the runs of unknown size."""
-    estimates = {place.job: estimate_replication(facts, place, rate) for place, rate in rates.items()}
+    estimates = {place.job: estimate_replication(cluster, place, rate) for place, rate in rates.items()}
     job = max(estimates, key=lambda job: estimates[job].seconds, default="")
     lines = [f"the next run of job {job} {estimates.pop(job).note}"] if job and estimates[job].note else []
     if unknown := [f"job {job}" for job, estimate in estimates.items() if estimate.is_incomplete]:
@@ -95,12 +95,12 @@ def longest_replication(facts: Cluster, rates: Mapping[JobPlace, float | None]) 
     return tuple(lines)
 
 
-def estimate_restore(facts: Cluster, amount: int, storages: Iterable[str], *, is_file: bool) -> CopyEstimate:
+def estimate_restore(cluster: Cluster, amount: int, storages: Iterable[str], *, is_file: bool) -> CopyEstimate:
     """Estimate the restore of a backup of *amount* bytes, which reads or writes *storages*.
 
     A file is compressed, so its estimate is a lower bound. Proxmox Backup Server has its own limits instead of bwlimit.
     """
-    datacenter, known = _datacenter_option(facts), facts.storages.or_else({})
+    datacenter, known = _datacenter_option(cluster), cluster.storages.or_else({})
     limited = (known[name] for name in storages if is_file and name in known)
     limit = _storage_limit(limited, _limit(datacenter, "restore"), "restore")
     seconds = amount / (limit or ASSUMED_RATE)
@@ -140,6 +140,6 @@ def _limit(option: str | None, operation: str = "migration") -> float | None:
 
 
 @cached_per_facts
-def _datacenter_option(facts: Cluster) -> str | None:
-    options = (node[BANDWIDTH_LIMITS].or_none for node in facts.responding_nodes)
+def _datacenter_option(cluster: Cluster) -> str | None:
+    options = (node[BANDWIDTH_LIMITS].or_none for node in cluster.responding_nodes)
     return next((option for option in options if option is not None), None)

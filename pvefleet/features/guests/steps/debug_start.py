@@ -28,18 +28,20 @@ def debug_retry(containers: Mapping[str, int]) -> VerboseRetry | None:
     return VerboseRetry(_READS, partial(_debug_starts, containers=containers), _SUCCEEDED) if containers else None
 
 
-def _debug_starts(facts: Cluster, commands: Sequence[Command], *, containers: Mapping[str, int]) -> tuple[Command, ...]:
+def _debug_starts(
+    cluster: Cluster, commands: Sequence[Command], *, containers: Mapping[str, int]
+) -> tuple[Command, ...]:
     return tuple(
         with_debug(command)
         for command in commands
         if command.queued and command.queued.name in containers
-        if _needs_debug_start(facts, command.node, command.queued.name, containers[command.queued.name])
+        if _needs_debug_start(cluster, command.node, command.queued.name, containers[command.queued.name])
     )
 
 
-def _needs_debug_start(facts: Cluster, node: str, task: str, vmid: int) -> bool:
+def _needs_debug_start(cluster: Cluster, node: str, task: str, vmid: int) -> bool:
     """Check that LXC itself has failed to start a container that is known to be stopped and outside HA."""
-    failed, guest = task_on(facts, node=node, task=task), facts.guests_by_vmid.get(vmid)
+    failed, guest = task_on(cluster, node=node, task=task), cluster.guests_by_vmid.get(vmid)
     if failed is None or f"startup for container '{vmid}' failed" not in failed.last_lines:
         return False
     if guest is None or guest.conf is None or guest.conf.get("debug") == "1":

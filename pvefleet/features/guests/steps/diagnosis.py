@@ -53,11 +53,11 @@ def placement_diagnosis(nodes: Mapping[int, str], running: Collection[int]) -> D
     An empty node name means that any node will do.
     """
 
-    def obstacles(facts: Cluster, guest: Guest) -> Iterable[Obstacle]:
+    def obstacles(cluster: Cluster, guest: Guest) -> Iterable[Obstacle]:
         if guest.ha_managed.is_yes and not guest.owner_down and nodes[guest.vmid] not in ("", guest.node):
-            return prerequisites.migration_obstacles(facts, guest, nodes[guest.vmid])
+            return prerequisites.migration_obstacles(cluster, guest, nodes[guest.vmid])
         has_not_started = guest.vmid in running and guest.state is GuestState.STOPPED
-        return prerequisites.start_obstacles(facts, guest) if has_not_started else ()
+        return prerequisites.start_obstacles(cluster, guest) if has_not_started else ()
 
     return guest_diagnosis(nodes, obstacles, _TRANSFER_READS)
 
@@ -65,10 +65,10 @@ def placement_diagnosis(nodes: Mapping[int, str], running: Collection[int]) -> D
 def evacuation_diagnosis(node: str) -> Diagnosis:
     """Return the diagnosis of the migrations with which HA empties *node*. HA may have chosen any available node."""
 
-    def causes(facts: Cluster) -> Fix:
-        vmids = [guest.vmid for guest in facts.guests if guest.node == node and guest.ha_managed.is_yes]
-        targets = sorted(facts.ha.available_nodes.or_else(frozenset()) - {node})
-        return next(filter(None, (migration_diagnosis(vmids, target).find(facts) for target in targets)), ())
+    def causes(cluster: Cluster) -> Fix:
+        vmids = [guest.vmid for guest in cluster.guests if guest.node == node and guest.ha_managed.is_yes]
+        targets = sorted(cluster.ha.available_nodes.or_else(frozenset()) - {node})
+        return next(filter(None, (migration_diagnosis(vmids, target).find(cluster) for target in targets)), ())
 
     return Diagnosis(_TRANSFER_READS | {HA}, causes)
 
@@ -76,15 +76,15 @@ def evacuation_diagnosis(node: str) -> Diagnosis:
 def replication_diagnosis(place: JobPlace) -> Diagnosis:
     """Return the diagnosis of a replication run."""
     return guest_diagnosis(
-        (place.guest,), lambda facts, _guest: prerequisites.replication_obstacles(facts, place), _TRANSFER_READS
+        (place.guest,), lambda cluster, _guest: prerequisites.replication_obstacles(cluster, place), _TRANSFER_READS
     )
 
 
-def _causes(facts: Cluster, *, vmids: frozenset[int], obstacles: _Obstacles) -> Fix:
-    guests = (guest for guest in facts.guests if guest.vmid in vmids)
+def _causes(cluster: Cluster, *, vmids: frozenset[int], obstacles: _Obstacles) -> Fix:
+    guests = (guest for guest in cluster.guests if guest.vmid in vmids)
     causes = (
         (remark(f"{TYPE_LABELS[guest.type]} {guest.vmid}: {obstacle.why}"), *obstacle.fix)
         for guest in guests
-        for obstacle in islice(obstacles(facts, guest), 1)
+        for obstacle in islice(obstacles(cluster, guest), 1)
     )
     return tuple(step for cause in islice(causes, _MAX_GUESTS) for step in cause)

@@ -30,46 +30,46 @@ class TargetedGuest(Protocol):
         """The node's name in hosts.toml."""
 
 
-def eligible_target_nodes(facts: Cluster) -> tuple[str, ...]:
+def eligible_target_nodes(cluster: Cluster) -> tuple[str, ...]:
     """Return the nodes that can receive guests, HA or not: quorate, available to HA and not in maintenance."""
-    ha = facts.ha
+    ha = cluster.ha
     usable = set(ha.available_nodes.value) - set(ha.manager.maintenance_requested if ha.manager else ())
     return tuple(
         node.name
-        for node in facts.quorate_nodes
+        for node in cluster.quorate_nodes
         if node.name in usable and ha.node_states.get(node.name) != "maintenance"
     )
 
 
-def all_members_responded(facts: Cluster, *, except_nodes: Collection[str]) -> Verdict:
+def all_members_responded(cluster: Cluster, *, except_nodes: Collection[str]) -> Verdict:
     """Check that every cluster member has responded, except for the nodes in *except_nodes*."""
-    unresponsive = [name for name in unresponsive_members(facts) if name not in except_nodes]
+    unresponsive = [name for name in unresponsive_members(cluster) if name not in except_nodes]
     return unmet(f"cluster member {', '.join(unresponsive)} is unreachable") if unresponsive else MET
 
 
 OWNERS_DISAGREE = unmet("the quorate nodes do not all report the same guest ownership")
 
 
-def _unknown_owners(facts: Cluster, node: str) -> Verdict:
-    if any(member.name == node and lacks_pmxcfs(member) for member in facts.responding_nodes):
+def _unknown_owners(cluster: Cluster, node: str) -> Verdict:
+    if any(member.name == node and lacks_pmxcfs(member) for member in cluster.responding_nodes):
         return unmet(f"/etc/pve on {node} could not be read")
-    return unmet(why) if (why := why_owners_are_unconfirmed(facts)) else OWNERS_DISAGREE
+    return unmet(why) if (why := why_owners_are_unconfirmed(cluster)) else OWNERS_DISAGREE
 
 
-def still_owns(facts: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
+def still_owns(cluster: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
     """Check that *node* still owns all of these guests."""
-    known = owners_for_change_on(facts, node).or_none
+    known = owners_for_change_on(cluster, node).or_none
     if known is None:
-        return _unknown_owners(facts, node)
+        return _unknown_owners(cluster, node)
     moved = [vmid for vmid in vmids if known.get(vmid) != node]
     return unmet(f"{node} no longer owns {format_vmids(moved)}") if moved else MET
 
 
-def no_longer_owns(facts: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
+def no_longer_owns(cluster: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
     """Check that *node* no longer owns any of these guests, regardless of their new owner."""
-    known = owners_for_change_on(facts, node).or_none
+    known = owners_for_change_on(cluster, node).or_none
     if known is None:
-        return _unknown_owners(facts, node)
+        return _unknown_owners(cluster, node)
     left = [vmid for vmid in vmids if known.get(vmid) == node]
     return unmet(f"{node} still owns {format_vmids(left)}") if left else MET
 
@@ -95,76 +95,76 @@ def runs_on_none_of(nodes: Sequence[ClusterNode], vmid: int, kind: str = "", *, 
     return unmet(f"the running guests on {unread[0]} could not be read") if unread else MET
 
 
-def runs_nowhere_else(facts: Cluster, *, guests: Iterable[TargetedGuest], previous_owner: str = "") -> Verdict:
+def runs_nowhere_else(cluster: Cluster, *, guests: Iterable[TargetedGuest], previous_owner: str = "") -> Verdict:
     """Check that no responding node other than its target is running one of these guests.
 
     Hosts outside the cluster count, because a removed node may still run the guest. A step may wait for it to stop.
     A guest that the node *previous_owner* still owns is skipped: that node may run it, and no other node starts it.
     """
-    known = unanimous_owners(facts).or_else({}) if previous_owner else {}
+    known = unanimous_owners(cluster).or_else({}) if previous_owner else {}
     for guest in guests:
         if previous_owner and known.get(guest.vmid) == previous_owner:
             continue
-        verdict = runs_on_none_of(facts.responding_nodes, guest.vmid, guest.type, except_node=guest.target)
+        verdict = runs_on_none_of(cluster.responding_nodes, guest.vmid, guest.type, except_node=guest.target)
         if not verdict.met:
             return unmet(verdict.why)
     return MET
 
 
-def is_running_on_target(facts: Cluster, guest: TargetedGuest) -> bool:
+def is_running_on_target(cluster: Cluster, guest: TargetedGuest) -> bool:
     """Return whether the guest is known to be running on its target node."""
-    return facts.is_running(guest.vmid, on=guest.target).is_yes
+    return cluster.is_running(guest.vmid, on=guest.target).is_yes
 
 
-def has_quorum(facts: Cluster, *, node: str) -> Verdict:
+def has_quorum(cluster: Cluster, *, node: str) -> Verdict:
     """Check that *node* has responded and is a quorate cluster member."""
-    if not any(member.name == node for member in facts.responding_nodes):
+    if not any(member.name == node for member in cluster.responding_nodes):
         return unmet(f"{node} could not be read")
     return (
         MET
-        if any(member.name == node for member in facts.quorate_nodes)
+        if any(member.name == node for member in cluster.quorate_nodes)
         else unmet(f"{node} is not a quorate cluster member")
     )
 
 
-def is_quorate_and_owners_agree(facts: Cluster, *, node: str) -> Verdict:
+def is_quorate_and_owners_agree(cluster: Cluster, *, node: str) -> Verdict:
     """Check that *node* is quorate and that all quorate nodes agree on which node owns each guest."""
-    member = has_quorum(facts, node=node)
-    return _unknown_owners(facts, node) if member.met and not owners_for_change_on(facts, node).is_read else member
+    member = has_quorum(cluster, node=node)
+    return _unknown_owners(cluster, node) if member.met and not owners_for_change_on(cluster, node).is_read else member
 
 
-def does_not_run(facts: Cluster, *, node: str, vmid: int) -> Verdict:
+def does_not_run(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
     """Check that the guest is known to have no process on *node*."""
-    found = facts.has_process(vmid, on=node)
+    found = cluster.has_process(vmid, on=node)
     if found.is_unknown:
         return unmet(f"the running guests on {node} could not be read")
     return unmet(f"guest {vmid} is running on {node}") if found.is_yes else MET
 
 
-def runs_on(facts: Cluster, *, node: str, vmid: int) -> Verdict:
+def runs_on(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
     """Check that the guest is running on *node*."""
-    found = facts.is_running(vmid, on=node)
+    found = cluster.is_running(vmid, on=node)
     if found.is_unknown:
         return unmet(f"the running guests of {node} could not be read")
     return MET if found.is_yes else unmet(f"guest {vmid} is not running yet")
 
 
-def arrived_on_target(facts: Cluster, *, guest: TargetedGuest, runs: bool) -> Verdict:
+def arrived_on_target(cluster: Cluster, *, guest: TargetedGuest, runs: bool) -> Verdict:
     """Check that the target node owns the guest, that the guest is unlocked and, with *runs*, that it is running."""
-    known = owners_for_change_on(facts, guest.target).or_none
+    known = owners_for_change_on(cluster, guest.target).or_none
     if known is None:
-        return _unknown_owners(facts, guest.target)
+        return _unknown_owners(cluster, guest.target)
     if known.get(guest.vmid) != guest.target:
         return unmet(f"guest {guest.vmid} is not on {guest.target} yet")
-    free = is_unlocked_on_target(facts, guest=guest)
+    free = is_unlocked_on_target(cluster, guest=guest)
     if not free.met:
         return free
-    return unmet(f"guest {guest.vmid} is not running yet") if runs and not is_running_on_target(facts, guest) else MET
+    return unmet(f"guest {guest.vmid} is not running yet") if runs and not is_running_on_target(cluster, guest) else MET
 
 
-def is_unlocked_on_target(facts: Cluster, *, guest: TargetedGuest) -> Verdict:
+def is_unlocked_on_target(cluster: Cluster, *, guest: TargetedGuest) -> Verdict:
     """Check that the guest has no lock on its target node."""
-    found = marked_guest(facts, node=guest.target, vmid=guest.vmid)
+    found = marked_guest(cluster, node=guest.target, vmid=guest.vmid)
     if found is None or found.conf is None:
         return unmet(f"the configuration of guest {guest.vmid} could not be read on {guest.target}")
     lock = found.conf.get("lock")

@@ -97,6 +97,6 @@ class PlacedGuest:
         return Lane(tuple(steps), (Use(f"node:{self.node}", limits.node + ahead), *storages), queued=True)
 
 
-def place_of(facts: Cluster, guest: Guest) -> PlacedGuest:
-    """Return the guest with its node and shared storages. *facts* must hold REPLICATION."""
-    return PlacedGuest(guest.vmid, guest.type, guest.node, shared_storages(facts, guest))
+def place_of(cluster: Cluster, guest: Guest) -> PlacedGuest:
+    """Return the guest with its node and shared storages. The facts must hold REPLICATION."""
+    return PlacedGuest(guest.vmid, guest.type, guest.node, shared_storages(cluster, guest))

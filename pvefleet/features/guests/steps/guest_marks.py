@@ -37,8 +37,8 @@ class _Index:
 
 
 @cached_per_facts
-def _index(facts: Cluster) -> _Index:
-    marks_by_node = [(node.name, marks) for node in facts.responding_nodes if (marks := node.get(GUEST_MARKS))]
+def _index(cluster: Cluster) -> _Index:
+    marks_by_node = [(node.name, marks) for node in cluster.responding_nodes if (marks := node.get(GUEST_MARKS))]
     return _Index(
         {(name, guest.vmid): guest for name, marks in marks_by_node for guest in marks.guests.or_else(())},
         frozenset().union(*(marks.syncing.or_else(()) for _, marks in marks_by_node)),
@@ -46,82 +46,82 @@ def _index(facts: Cluster) -> _Index:
     )
 
 
-def marked_guest(facts: Cluster, *, node: str, vmid: int) -> MarkedGuest | None:
+def marked_guest(cluster: Cluster, *, node: str, vmid: int) -> MarkedGuest | None:
     """Return a guest of *node*, or None if the node has no such guest or was not read."""
-    return _index(facts).guests.get((node, vmid))
+    return _index(cluster).guests.get((node, vmid))
 
 
-def _has_listed_guests(facts: Cluster, node: str) -> bool:
-    owner = facts.responding_node(node)
+def _has_listed_guests(cluster: Cluster, node: str) -> bool:
+    owner = cluster.responding_node(node)
     marks = owner.get(GUEST_MARKS) if owner else None
     return marks is not None and marks.guests.is_read
 
 
-def why_unread(facts: Cluster, *, node: str, vmid: int) -> Verdict:
+def why_unread(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
     """Return the verdict of a check that lacks the guest's configuration. A guest that has left does not come back."""
-    if _has_listed_guests(facts, node) and marked_guest(facts, node=node, vmid=vmid) is None:
+    if _has_listed_guests(cluster, node) and marked_guest(cluster, node=node, vmid=vmid) is None:
         return blocked(f"guest {vmid} is no longer on {node}")
     return unmet(f"the configuration of guest {vmid} could not be read on {node}")
 
 
-def is_free_to_change(facts: Cluster, *, node: str, vmid: int, removable_locks: tuple[str, ...] = ()) -> Verdict:
+def is_free_to_change(cluster: Cluster, *, node: str, vmid: int, removable_locks: tuple[str, ...] = ()) -> Verdict:
     """Check that the guest is on *node*, unlocked and not being replicated, and that /etc/pve is writable.
 
     A lock that a running task holds and a replication run can be waited for. The locks in *removable_locks* do not
-    block if no task is running, because the caller removes them. *facts* must hold GUEST_MARKS.
+    block if no task is running, because the caller removes them. The facts must hold GUEST_MARKS.
     """
-    writable = cluster_health.is_pmxcfs_writable(facts, node=node)
+    writable = cluster_health.is_pmxcfs_writable(cluster, node=node)
     if not writable.met:
         return writable
-    guest = marked_guest(facts, node=node, vmid=vmid)
+    guest = marked_guest(cluster, node=node, vmid=vmid)
     if guest is None:
-        if not _has_listed_guests(facts, node):
+        if not _has_listed_guests(cluster, node):
             return unmet(f"the guests on {node} could not be read")
         return failed_permanently(f"guest {vmid} is no longer on {node}")
     name = f"{TYPE_LABELS[guest.type]} {vmid}"
     if guest.conf is None:
         return failed_permanently(f"the configuration of {name} could not be parsed: {guest.problem}")
     lock = guest.conf.get("lock")
-    if lock and not facts.node(node)[GUEST_MARKS].tasks.is_read:
+    if lock and not cluster.node(node)[GUEST_MARKS].tasks.is_read:
         return unmet(f"{name} is locked ({lock}), and the running tasks on {node} could not be read")
-    if lock and lock_holding_tasks(facts, guest):
+    if lock and lock_holding_tasks(cluster, guest):
         return unmet(f"{name} is locked ({lock})")
     if lock and lock not in removable_locks:
         return failed_permanently(f"{name} is locked ({lock}), but no task is running for it")
-    return unmet(f"{name} is being replicated") if vmid in _index(facts).syncing else MET
+    return unmet(f"{name} is being replicated") if vmid in _index(cluster).syncing else MET
 
 
-def is_not_locked_by_task(facts: Cluster, *, node: str, vmid: int) -> Verdict:
+def is_not_locked_by_task(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
     """Check that no running task holds the guest's lock on *node*. A stale lock passes, and so does a missing guest."""
-    if not _has_listed_guests(facts, node):
+    if not _has_listed_guests(cluster, node):
         return unmet(f"the guests on {node} could not be read")
-    guest = marked_guest(facts, node=node, vmid=vmid)
-    if guest and guest.conf and (lock := guest.conf.get("lock")) and lock_holding_tasks(facts, guest):
+    guest = marked_guest(cluster, node=node, vmid=vmid)
+    if guest and guest.conf and (lock := guest.conf.get("lock")) and lock_holding_tasks(cluster, guest):
         return unmet(f"{TYPE_LABELS[guest.type]} {vmid} is locked ({lock}) by a running task")
     return MET
 
 
-def lock_holding_tasks(facts: Cluster, guest: MarkedGuest) -> tuple[Task, ...]:
+def lock_holding_tasks(cluster: Cluster, guest: MarkedGuest) -> tuple[Task, ...]:
     """Return the tasks that may hold a guest's lock, including multi-guest backups and clones of another guest."""
     lock = guest.conf.get("lock") if guest.conf else None
     backed_up = guest.conf is not None and held_by_backup(guest.conf)
     return tuple(
         task
-        for task in _index(facts).tasks
+        for task in _index(cluster).tasks
         if (task.upid.id == str(guest.vmid) and task.upid.type not in CONSOLE_TASKS)
         or (backed_up and task.upid.type == "vzdump" and not task.upid.id.isdigit())
         or (lock in CLONE_LOCKS and task.upid.type in CLONE_TASKS)
     )
 
 
-def has_snapshot(facts: Cluster, *, node: str, vmid: int, name: str, existed: bool = False) -> Verdict:
+def has_snapshot(cluster: Cluster, *, node: str, vmid: int, name: str, existed: bool = False) -> Verdict:
     """Check that the guest has the complete snapshot *name*. Locks are ignored, because later tasks also set them.
 
     *existed* means that the plan has seen the snapshot, so that no task is going to create it.
     """
-    guest = marked_guest(facts, node=node, vmid=vmid)
+    guest = marked_guest(cluster, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
-        return why_unread(facts, node=node, vmid=vmid)
+        return why_unread(cluster, node=node, vmid=vmid)
     state = _snapstate(guest, name)
     if state is None:
         why = f"{TYPE_LABELS[guest.type]} {vmid} has no snapshot {name}"
@@ -131,53 +131,56 @@ def has_snapshot(facts: Cluster, *, node: str, vmid: int, name: str, existed: bo
     return MET
 
 
-def lacks_snapshot(facts: Cluster, *, node: str, vmid: int, name: str) -> Verdict:
+def lacks_snapshot(cluster: Cluster, *, node: str, vmid: int, name: str) -> Verdict:
     """Check that the guest is known to have no snapshot *name*."""
-    guest = marked_guest(facts, node=node, vmid=vmid)
+    guest = marked_guest(cluster, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
-        return why_unread(facts, node=node, vmid=vmid)
+        return why_unread(cluster, node=node, vmid=vmid)
     exists = _snapstate(guest, name) is not None
     return unmet(f"{TYPE_LABELS[guest.type]} {vmid} still has snapshot {name}") if exists else MET
 
 
-def has_no_incomplete_snapshot(facts: Cluster, *, node: str, vmid: int, name: str) -> Verdict:
+def has_no_incomplete_snapshot(cluster: Cluster, *, node: str, vmid: int, name: str) -> Verdict:
     """Check that no interrupted task has left a snapshot *name*, whose name Proxmox VE does not use again."""
-    guest = marked_guest(facts, node=node, vmid=vmid)
+    guest = marked_guest(cluster, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
-        return why_unread(facts, node=node, vmid=vmid)
+        return why_unread(cluster, node=node, vmid=vmid)
     if not _snapstate(guest, name):
         return MET
     why = f"{TYPE_LABELS[guest.type]} {vmid} has an incomplete snapshot named {name}, which must be deleted first"
-    return unmet(why) if lock_holding_tasks(facts, guest) else failed_permanently(why)
+    return unmet(why) if lock_holding_tasks(cluster, guest) else failed_permanently(why)
 
 
-def is_unlocked(facts: Cluster, *, node: str, vmid: int) -> Verdict:
+def is_unlocked(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
     """Check that the guest is known to have no lock."""
-    guest = marked_guest(facts, node=node, vmid=vmid)
+    guest = marked_guest(cluster, node=node, vmid=vmid)
     if guest is None or guest.conf is None:
-        return why_unread(facts, node=node, vmid=vmid)
+        return why_unread(cluster, node=node, vmid=vmid)
     lock = guest.conf.get("lock")
     return unmet(f"{TYPE_LABELS[guest.type]} {vmid} is locked ({lock})") if lock else MET
 
 
-def snapshot_task_succeeded(facts: Cluster, *, node: str, vmid: int, task: str, name: str, creates: bool) -> Verdict:
+def snapshot_task_succeeded(cluster: Cluster, *, node: str, vmid: int, task: str, name: str, creates: bool) -> Verdict:
     """Check that the task that creates (with *creates*) or deletes the snapshot *name* has not failed.
 
-    A failed task that left neither a lock of its own nor an incomplete snapshot counts as undone. *facts* must hold
+    A failed task that left neither a lock of its own nor an incomplete snapshot counts as undone. The facts must hold
     GUEST_MARKS and TASKS.
     """
-    found = task_on(facts, node=node, task=task)
+    found = task_on(cluster, node=node, task=task)
     if found is None:
         # A successful task leaves no record, and neither does a task whose start was interrupted.
         as_before = lacks_snapshot if creates else has_snapshot
-        if is_not_running(facts, node=node, task=task).met and as_before(facts, node=node, vmid=vmid, name=name).met:
+        if (
+            is_not_running(cluster, node=node, task=task).met
+            and as_before(cluster, node=node, vmid=vmid, name=name).met
+        ):
             why = f"task {task} did not start on {node}"
             return Verdict(False, why, final=True, undone=True, transient=True, needs_second_poll=True)
         return MET
     if not found.failure:
         return unmet(found.last_line or "the task is queued")
     transient = is_transient_failure(found.failure)
-    guest = marked_guest(facts, node=node, vmid=vmid)
+    guest = marked_guest(cluster, node=node, vmid=vmid)
     if guest is not None and guest.conf is not None and not _snapstate(guest, name):
         return failed_permanently(found.failure, undone=True, transient=transient)
     lock = guest.conf.get("lock") if guest and guest.conf else None

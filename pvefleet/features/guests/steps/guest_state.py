@@ -107,35 +107,35 @@ def reads_for(promises: Sequence[GuestPromise]) -> Reads:
     return READS if promises else frozenset()
 
 
-def guests_as_promised(facts: Cluster, *, promises: Sequence[GuestPromise], open_run: bool = False) -> Verdict:
+def guests_as_promised(cluster: Cluster, *, promises: Sequence[GuestPromise], open_run: bool = False) -> Verdict:
     """Check that every guest is in its promised state. The verdict is final if waiting cannot help a guest."""
-    return _verdict(deviations(facts, promises, open_run=open_run))
+    return _verdict(deviations(cluster, promises, open_run=open_run))
 
 
-def as_promised_after_task(facts: Cluster, *, task_ended: Check, promise: GuestPromise) -> Verdict:
+def as_promised_after_task(cluster: Cluster, *, task_ended: Check, promise: GuestPromise) -> Verdict:
     """Check a promise once the run's own task for the guest has ended. Until then the guest is not judged."""
-    task = task_ended(facts)
+    task = task_ended(cluster)
     if not (task.met or task.final):
         return task
-    verdict = guests_as_promised(facts, promises=(promise,))
+    verdict = guests_as_promised(cluster, promises=(promise,))
     if task.met:
         return verdict
     return task if verdict.met else replace(task, why=f"{task.why}; {verdict.why}")
 
 
-def _as_promised_or_in_transition(facts: Cluster, *, promises: Sequence[GuestPromise], open_run: bool) -> Verdict:
+def _as_promised_or_in_transition(cluster: Cluster, *, promises: Sequence[GuestPromise], open_run: bool) -> Verdict:
     """Check the promises. If a transition outlasts the step's timeout, the engine returns to the gate and waits."""
-    found = deviations(facts, promises, open_run=open_run)
+    found = deviations(cluster, promises, open_run=open_run)
     return replace(_verdict(found), transient=_in_transition(found))
 
 
-def _no_guest_in_transition(facts: Cluster, *, promises: Sequence[GuestPromise]) -> Verdict:
-    found = deviations(facts, promises)
+def _no_guest_in_transition(cluster: Cluster, *, promises: Sequence[GuestPromise]) -> Verdict:
+    found = deviations(cluster, promises)
     return unmet(_verdict(found).why) if _in_transition(found) else MET
 
 
-def _no_guest_in_ha_error(facts: Cluster, *, promises: Sequence[GuestPromise]) -> Verdict:
-    return _verdict([deviation for deviation in deviations(facts, promises) if deviation.outlook is Outlook.HA_ERROR])
+def _no_guest_in_ha_error(cluster: Cluster, *, promises: Sequence[GuestPromise]) -> Verdict:
+    return _verdict([deviation for deviation in deviations(cluster, promises) if deviation.outlook is Outlook.HA_ERROR])
 
 
 def _in_transition(found: Sequence[Deviation]) -> bool:
@@ -163,7 +163,7 @@ def stopped_guests_blocker(vmids: Sequence[int]) -> Blocker:
         return Blocker()
     command = TaskCall("guest.start", ",".join(map(str, vmids)))
     start = pvefleet_step(f"start {format_vmids(vmids)}", command, condition="If the stop was not intended")
-    return Blocker(tuple(vmids), lambda _facts: (start,))
+    return Blocker(tuple(vmids), lambda _cluster: (start,))
 
 
 def _describe(promises: Sequence[GuestPromise]) -> str:

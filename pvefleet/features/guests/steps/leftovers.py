@@ -12,17 +12,17 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 
 
-def guest_repairs(facts: Cluster, *, promise: GuestPromise) -> Iterator[NextStep]:
+def guest_repairs(cluster: Cluster, *, promise: GuestPromise) -> Iterator[NextStep]:
     """Yield the repairs in order: a second instance, the lock of a migration, and a guest that should be running.
 
-    *facts* must hold GUESTS, and GUEST_MARKS for the lock. Each command checks again that no task uses the guest.
+    The facts must hold GUESTS, and GUEST_MARKS for the lock. Each command checks again that no task uses the guest.
     """
-    inventory, vmid, label = facts.guest_inventory, promise.vmid, promise.label
-    guest = facts.guests_by_vmid.get(vmid)
+    inventory, vmid, label = cluster.guest_inventory, promise.vmid, promise.label
+    guest = cluster.guests_by_vmid.get(vmid)
     if guest is None or guest.state is GuestState.UNKNOWN:
         return
-    marked = guest_marks.marked_guest(facts, node=guest.node, vmid=vmid)
-    if marked and guest_marks.lock_holding_tasks(facts, marked):
+    marked = guest_marks.marked_guest(cluster, node=guest.node, vmid=vmid)
+    if marked and guest_marks.lock_holding_tasks(cluster, marked):
         return
     if vmid in dict(inventory.running_twice) or vmid in dict(inventory.running_unowned):
         yield pvefleet_step(f"Find and stop the stray process of {label}", TaskCall("guest.list", vmid))

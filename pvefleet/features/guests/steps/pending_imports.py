@@ -33,36 +33,36 @@ Place = tuple[str, int]
 """A node and a VMID."""
 
 
-def import_processes(facts: Cluster, node: str) -> tuple[PendingImport, ...] | None:
-    """Return all import processes on *node*, or None if they are unknown. *facts* must hold GUESTS."""
-    seen = next((member.pending_imports for member in facts.responding_nodes if member.name == node), None)
+def import_processes(cluster: Cluster, node: str) -> tuple[PendingImport, ...] | None:
+    """Return all import processes on *node*, or None if they are unknown. The facts must hold GUESTS."""
+    seen = next((member.pending_imports for member in cluster.responding_nodes if member.name == node), None)
     return seen.or_none if seen else None
 
 
-def imports_into(facts: Cluster, node: str, vmids: Collection[int]) -> tuple[PendingImport, ...] | None:
+def imports_into(cluster: Cluster, node: str, vmids: Collection[int]) -> tuple[PendingImport, ...] | None:
     """Return the processes on *node* that import into volumes of these guests, or None if they are unknown."""
-    processes = import_processes(facts, node)
+    processes = import_processes(cluster, node)
     if processes is None:
         return None
-    return tuple(process for process in processes if process.vmid in vmids and _writes_to_storage(facts, process))
+    return tuple(process for process in processes if process.vmid in vmids and _writes_to_storage(cluster, process))
 
 
-def _writes_to_storage(facts: Cluster, process: PendingImport) -> bool:
+def _writes_to_storage(cluster: Cluster, process: PendingImport) -> bool:
     """Tell an import from a backup tool's ``zfs recv`` into a dataset of the same name outside of any storage."""
     if process.role is Role.IMPORT:
         return True
-    if facts.storages.is_read:
+    if cluster.storages.is_read:
         return any(
-            storage.get("pool") == process.volume.rpartition("/")[0] for storage in facts.storages.value.values()
+            storage.get("pool") == process.volume.rpartition("/")[0] for storage in cluster.storages.value.values()
         )
     # Without storage.cfg, go by the form in which Proxmox VE passes the dataset.
     return f" -- {process.volume}" in process.command
 
 
-def no_import_pending(facts: Cluster, *, places: Iterable[Place]) -> Verdict:
+def no_import_pending(cluster: Cluster, *, places: Iterable[Place]) -> Verdict:
     """Check that no import into a guest's volumes is pending on its node in *places*."""
     for node, vmid in places:
-        processes = imports_into(facts, node, (vmid,))
+        processes = imports_into(cluster, node, (vmid,))
         if processes is None:
             return unmet(describe_unread(node))
         if processes:
@@ -76,43 +76,43 @@ def with_import_gate(step: ActionStep, *places: Place) -> ActionStep:
     return step.with_gate(partial(no_import_pending, places=places), reads={GUESTS})
 
 
-def ha_start_places(facts: Cluster, vmids: Iterable[int]) -> Iterator[Place]:
+def ha_start_places(cluster: Cluster, vmids: Iterable[int]) -> Iterator[Place]:
     """Yield where HA would start each guest: on its owner, or on any node if the owner has left the cluster."""
-    owners, quorate = unanimous_owners(facts).or_else({}), [node.name for node in facts.quorate_nodes]
-    members = {*quorate, *unresponsive_members(facts)}
+    owners, quorate = unanimous_owners(cluster).or_else({}), [node.name for node in cluster.quorate_nodes]
+    members = {*quorate, *unresponsive_members(cluster)}
     for vmid in vmids:
         yield from ((node, vmid) for node in ([owners[vmid]] if owners.get(vmid) in members else quorate))
 
 
-def no_import_where_ha_starts(facts: Cluster, *, vmids: Iterable[int]) -> Verdict:
+def no_import_where_ha_starts(cluster: Cluster, *, vmids: Iterable[int]) -> Verdict:
     """Check that no import is pending on a node on which HA would start one of these guests."""
-    places = tuple(ha_start_places(facts, vmids))
-    if unreachable := next((node for node, _ in places if node in unresponsive_members(facts)), None):
+    places = tuple(ha_start_places(cluster, vmids))
+    if unreachable := next((node for node, _ in places if node in unresponsive_members(cluster)), None):
         advice = "restore SSH access, or check pgrep -a pvesm on its console and run ha-manager set SID --state started"
         return unmet(f"{describe_unread(unreachable)}; {advice}")
-    return no_import_pending(facts, places=places)
+    return no_import_pending(cluster, places=places)
 
 
 STALE_IMPORT_READS = frozenset({GUESTS, REPLICATION})
 """The sections that :func:`no_stale_import` needs."""
 
 
-def no_stale_import(facts: Cluster, *, places: Iterable[Place]) -> Verdict:
+def no_stale_import(cluster: Cluster, *, places: Iterable[Place]) -> Verdict:
     """Check that each import in *places* has a live sender. A transfer can begin or end during a poll."""
     for node, vmid in places:
-        verdict = no_import_pending(facts, places=((node, vmid),))
-        if verdict.met or _has_live_sender(facts, node, vmid):
+        verdict = no_import_pending(cluster, places=((node, vmid),))
+        if verdict.met or _has_live_sender(cluster, node, vmid):
             continue
-        processes = imports_into(facts, node, (vmid,)) or ()
-        if _is_abandoned_replication(facts, vmid, processes):
+        processes = imports_into(cluster, node, (vmid,)) or ()
+        if _is_abandoned_replication(cluster, vmid, processes):
             return blocked(verdict.why, _blocker(node, processes))
         return replace(verdict, transient=True)
     return MET
 
 
-def _is_abandoned_replication(facts: Cluster, vmid: int, processes: Sequence[PendingImport]) -> bool:
+def _is_abandoned_replication(cluster: Cluster, vmid: int, processes: Sequence[PendingImport]) -> bool:
     """Return whether imports without a live sender are those of a replication, and the owner's jobs are known."""
-    view = facts.replication
+    view = cluster.replication
     owner = view.owners.get(view.node_of(vmid))
     if owner is None or owner.running is None or owner.states is None:
         return False
@@ -120,23 +120,23 @@ def _is_abandoned_replication(facts: Cluster, vmid: int, processes: Sequence[Pen
 
 
 def _blocker(node: str, processes: Sequence[PendingImport]) -> Blocker:
-    return Blocker(find_fix=lambda _facts: end_import_fix(node, processes))
+    return Blocker(find_fix=lambda _cluster: end_import_fix(node, processes))
 
 
-def stale_import_findings(facts: Cluster, places: Iterable[Place]) -> Iterator[Finding]:
+def stale_import_findings(cluster: Cluster, places: Iterable[Place]) -> Iterator[Finding]:
     """Yield the findings that refuse a plan whose gate :func:`no_stale_import` would fail."""
-    return blocking_import_findings(facts, (place for place in places if not _has_live_sender(facts, *place)))
+    return blocking_import_findings(cluster, (place for place in places if not _has_live_sender(cluster, *place)))
 
 
-def _has_live_sender(facts: Cluster, node: str, vmid: int) -> bool:
+def _has_live_sender(cluster: Cluster, node: str, vmid: int) -> bool:
     """Return whether the guest's imports on *node* all belong to a replication or migration that its owner is running.
 
     Proxmox VE's own lock keeps a migration from overtaking such a transfer.
     """
-    imports = [process for process in imports_into(facts, node, (vmid,)) or () if process.role is Role.IMPORT]
+    imports = [process for process in imports_into(cluster, node, (vmid,)) or () if process.role is Role.IMPORT]
     if not imports:
         return False
-    view = facts.replication
+    view = cluster.replication
     owner = view.owners.get(view.node_of(vmid))
     if owner is None or owner.name == node:
         return False
@@ -148,35 +148,35 @@ def _has_live_sender(facts: Cluster, node: str, vmid: int) -> bool:
     )
 
 
-def blocking_import_findings(facts: Cluster, places: Iterable[Place]) -> Iterator[Finding]:
+def blocking_import_findings(cluster: Cluster, places: Iterable[Place]) -> Iterator[Finding]:
     """Yield the findings that refuse a plan whose gate :func:`no_import_pending` would fail on a responding node."""
     unique = dict.fromkeys(places)
     for node, vmid in unique:
-        if processes := imports_into(facts, node, (vmid,)):
+        if processes := imports_into(cluster, node, (vmid,)):
             yield _finding(node, processes, f"guest {vmid}")
-    yield from unread_import_findings(facts, {node for node, _ in unique})
+    yield from unread_import_findings(cluster, {node for node, _ in unique})
 
 
-def unread_import_findings(facts: Cluster, nodes: Collection[str]) -> Iterator[Finding]:
+def unread_import_findings(cluster: Cluster, nodes: Collection[str]) -> Iterator[Finding]:
     """Yield the finding that refuses a plan if one of these nodes has responded, but its imports are unknown."""
-    responding = (node.name for node in facts.responding_nodes if node.name in nodes)
-    if unread := [name for name in responding if import_processes(facts, name) is None]:
+    responding = (node.name for node in cluster.responding_nodes if node.name in nodes)
+    if unread := [name for name in responding if import_processes(cluster, name) is None]:
         yield SAFETY_SOURCE_UNREAD.finding("pending_imports", describe_unread(", ".join(unread)))
 
 
-def endangered_guest_findings(facts: Cluster) -> Iterator[Finding]:
+def endangered_guest_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each guest with an import on the node that owns or runs the guest, as after HA recovery.
 
     Replication and migration within a cluster only import on other nodes.
     """
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         imports = node.pending_imports
         if imports is None:
             continue
         yield from unread_source_findings(node, (imports,))
         guests = node.guest_processes.or_none
         for vmid in sorted({process.vmid for process in imports.or_else(())}):
-            processes = imports_into(facts, node.name, (vmid,))
+            processes = imports_into(cluster, node.name, (vmid,))
             is_running = guests is not None and vmid in guests.with_process
             if (
                 processes

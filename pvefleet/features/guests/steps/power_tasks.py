@@ -56,15 +56,15 @@ class PowerTask:
         )
 
 
-def power_tasks(facts: Cluster, node: str, vmid: int) -> Sequence[PowerTask]:
-    """Return the guest's running tasks on *node*, the oldest first. *facts* must hold :data:`READS`."""
-    return _by_guest(facts).get((node, str(vmid)), ())
+def power_tasks(cluster: Cluster, node: str, vmid: int) -> Sequence[PowerTask]:
+    """Return the guest's running tasks on *node*, the oldest first. The facts must hold :data:`READS`."""
+    return _by_guest(cluster).get((node, str(vmid)), ())
 
 
 @cached_per_facts
-def _by_guest(facts: Cluster) -> Mapping[tuple[str, str], Sequence[PowerTask]]:
+def _by_guest(cluster: Cluster) -> Mapping[tuple[str, str], Sequence[PowerTask]]:
     found: dict[tuple[str, str], list[PowerTask]] = {}
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         running = node.running_tasks.or_else(())
         listing = seen.or_none if (seen := node.get(GUEST_TASKS)) else None
         for upid in sorted((task.upid for task in running), key=lambda upid: upid.starttime):

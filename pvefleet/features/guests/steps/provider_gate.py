@@ -34,10 +34,10 @@ def with_provider_gate(step: ActionStep, observe: Callable[[Reads], Cluster], ac
     }
     if not (vmids or step.stops_node):
         return step
-    facts = observe(READS)
-    found = providers.current_providers(facts)
+    cluster = observe(READS)
+    found = providers.current_providers(cluster)
     # A guest must stay stoppable without /etc/pve, but a node waits until it is known what it provides.
-    may_provide = bool(step.stops_node) and not facts.storages.is_read
+    may_provide = bool(step.stops_node) and not cluster.storages.is_read
     # A providing guest can move to the node before the node is stopped.
     if not may_provide and not any(step.stops_node or provider.vmid in vmids for provider in found.all):
         return step
@@ -47,17 +47,17 @@ def with_provider_gate(step: ActionStep, observe: Callable[[Reads], Cluster], ac
 
 
 def providers_can_stop(
-    facts: Cluster, *, nodes: Collection[str], vmids: Collection[int], accepted: Collection[str]
+    cluster: Cluster, *, nodes: Collection[str], vmids: Collection[int], accepted: Collection[str]
 ) -> Verdict:
     """Check that no running guest loses its disks, and that quorum holds, if *nodes* and the guests *vmids* stop."""
-    if not facts.storages.is_read or not facts.guest_inventory.known:
+    if not cluster.storages.is_read or not cluster.guest_inventory.known:
         return unmet("storage.cfg or the guest list could not be read, so it is unknown which guests lose their disks")
-    guests = facts.guests_by_vmid
+    guests = cluster.guests_by_vmid
     running = {vmid for vmid in vmids if vmid in guests and guests[vmid].state is not GuestState.STOPPED}
-    outage = providers.outage_of(facts, nodes=nodes, vmids=running)
+    outage = providers.outage_of(cluster, nodes=nodes, vmids=running)
     findings = (
-        *planned_storage_findings(outage, running_dependents(facts, outage)),
-        *planned_quorum_findings(facts, outage, nodes),
+        *planned_storage_findings(outage, running_dependents(cluster, outage)),
+        *planned_quorum_findings(cluster, outage, nodes),
     )
     for finding in findings:
         if f"{finding.code}:{finding.subject}" not in accepted:

@@ -71,38 +71,38 @@ class ReleasedStarts:
     repairs_pmxcfs: bool = False
     assumed: tuple[int, ...] | None = None
 
-    def reads(self, facts: Cluster) -> Reads:
+    def reads(self, cluster: Cluster) -> Reads:
         """Return what must be polled. Other clusters are read only if a guest starts."""
-        if not self._gaining(facts):
+        if not self._gaining(cluster):
             return Reads()
-        if _has_sections(facts) and self._starts(facts):
+        if _has_sections(cluster) and self._starts(cluster):
             return READS | INSTANCE_READS | standby.READS
         return READS
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield why a guest must not start, and the sources without which that is unknown."""
-        gaining = self._gaining(facts)
+        gaining = self._gaining(cluster)
         if not gaining:
             return
         for name in gaining:
-            if _is_member_elsewhere(facts, name):
+            if _is_member_elsewhere(cluster, name):
                 yield NODE_ID_IN_USE.finding(name, f"corosync is not running on {name}, but {name} is a member")
-        starts = self._starts(facts)
-        yield from self._unread_findings(facts, has_starts=bool(starts))
+        starts = self._starts(cluster)
+        yield from self._unread_findings(cluster, has_starts=bool(starts))
         if not starts:
             return
-        yield from _second_instance_findings(facts, starts, gaining)
+        yield from _second_instance_findings(cluster, starts, gaining)
         places = ((node, start.vmid) for start in starts for node in _possible_nodes(start, gaining))
-        yield from blocking_import_findings(facts, places)
-        yield from standby.unread_findings(facts)
+        yield from blocking_import_findings(cluster, places)
+        yield from standby.unread_findings(cluster)
 
-    def describe(self, facts: Cluster) -> Iterator[str]:
+    def describe(self, cluster: Cluster) -> Iterator[str]:
         """Yield the lines of a plan that name the guests."""
-        gaining = self._gaining(facts)
-        if not gaining or not _has_sections(facts):
+        gaining = self._gaining(cluster)
+        if not gaining or not _has_sections(cluster):
             return
         lines = []
-        known = (start for start in self._starts(facts) if not start.is_assumed)
+        known = (start for start in self._starts(cluster) if not start.is_assumed)
         for (by_ha, owner), starts in groupby(known, key=lambda start: (start.by_ha, start.owner)):
             vmids = ", ".join(str(start.vmid) for start in starts)
             if not by_ha:
@@ -112,36 +112,36 @@ class ReleasedStarts:
             else:
                 lines.append(f"HA will fence {owner} and recover its guests on a node that their rules allow: {vmids}")
         for name in gaining:
-            if (node := facts.responding_node(name)) is None:
+            if (node := cluster.responding_node(name)) is None:
                 lines.append(f"unknown which guests will start on {name}: the node was not read")
             elif _waiting_guests(node) is None:
                 lines.append(f"unknown which onboot guests will start on {name}: its tasks or guests could not be read")
-        if not self.prevents_ha and not facts.ha.resources.is_read:
+        if not self.prevents_ha and not cluster.ha.resources.is_read:
             lines.append("unknown which guests HA will start: the HA resources could not be read")
         yield from lines or ["no guest will start by itself when quorum is restored"]
 
-    def _gaining(self, facts: Cluster) -> tuple[str, ...]:
+    def _gaining(self, cluster: Cluster) -> tuple[str, ...]:
         """Return those of the nodes that are not known to have quorum already."""
-        main = facts.membership.main
+        main = cluster.membership.main
         names = () if self.prevents_all else self.nodes or (main.viewers if main else ())
-        return tuple(name for name in names if self._gains_quorum(facts, name))
+        return tuple(name for name in names if self._gains_quorum(cluster, name))
 
-    def _gains_quorum(self, facts: Cluster, name: str) -> bool:
-        members, node = facts.membership, facts.responding_node(name)
+    def _gains_quorum(self, cluster: Cluster, name: str) -> bool:
+        members, node = cluster.membership, cluster.responding_node(name)
         if node is None:
-            return not (members.main and members.main.quorate and name in unresponsive_members(facts))
+            return not (members.main and members.main.quorate and name in unresponsive_members(cluster))
         if self.repairs_pmxcfs and node.quorum.or_none and not node.quorum.value.quorate:
             return False
         # A pmxcfs that is too slow for this poll may be working.
         if not node.pmxcfs.is_read and node.is_known_quorate and not self.repairs_pmxcfs:
             return False
-        return not is_pmxcfs_writable(facts, node=name).met
+        return not is_pmxcfs_writable(cluster, node=name).met
 
-    def _starts(self, facts: Cluster) -> list[_Start]:
-        gaining, ha = self._gaining(facts), facts.ha
+    def _starts(self, cluster: Cluster) -> list[_Start]:
+        gaining, ha = self._gaining(cluster), cluster.ha
         has_lrm = not self.prevents_ha and any(_runs_lrm(ha, name) for name in gaining)
         starts = list(_ha_starts(ha, gaining, self.nodes or gaining)) if has_lrm else []
-        for node in facts.responding_nodes:
+        for node in cluster.responding_nodes:
             if node.name not in gaining:
                 continue
             waiting = _waiting_guests(node)
@@ -150,11 +150,11 @@ class ReleasedStarts:
             if waiting is None or (has_lrm and not ha.resources.is_read):
                 assumed = set(self.assumed or ()) - managed - set(waiting or ())
                 starts += [_Start(waiting is not None, node.name, vmid, is_assumed=True) for vmid in assumed]
-        stopped = (start for start in starts if not facts.has_process(start.vmid, on=start.owner).is_yes)
+        stopped = (start for start in starts if not cluster.has_process(start.vmid, on=start.owner).is_yes)
         return sorted(start for start in stopped if start.vmid not in self.prevented)
 
-    def _unread_findings(self, facts: Cluster, *, has_starts: bool) -> Iterator[Finding]:
-        gaining, nodes = self._gaining(facts), facts.responding_nodes
+    def _unread_findings(self, cluster: Cluster, *, has_starts: bool) -> Iterator[Finding]:
+        gaining, nodes = self._gaining(cluster), cluster.responding_nodes
         names = [node.name for node in nodes if node.name in gaining and _waiting_guests(node) is None]
         if names and self.assumed is None:
             message = f"could not determine which onboot guests will start on {listed(names)}"
@@ -182,8 +182,8 @@ def _managed(resources: Sequence[HaResource]) -> set[int]:
     return {resource.vmid for resource in resources if resource.state != "ignored" and resource.vmid is not None}
 
 
-def _has_sections(facts: Cluster) -> bool:
-    return all(node.sections >= READS for node in facts.responding_nodes)
+def _has_sections(cluster: Cluster) -> bool:
+    return all(node.sections >= READS for node in cluster.responding_nodes)
 
 
 def _ha_starts(ha: HaModel, gaining: Sequence[str], present: Sequence[str]) -> Iterator[_Start]:
@@ -209,22 +209,22 @@ def _runs_lrm(ha: HaModel, node: str) -> bool:
     return not any(lrm.name == node and lrm.units and lrm.units.lrm is ServiceState.STOPPED for lrm in ha.lrms)
 
 
-def _is_member_elsewhere(facts: Cluster, name: str) -> bool:
+def _is_member_elsewhere(cluster: Cluster, name: str) -> bool:
     """Check that corosync is not running on the host, although a quorate node sees a member with its node ID."""
-    node, quorate = facts.responding_node(name), {member.name for member in facts.quorate_nodes}
+    node, quorate = cluster.responding_node(name), {member.name for member in cluster.quorate_nodes}
     is_stopped = node is not None and node.quorum.kind is ProblemKind.FAILED
-    return is_stopped and not quorate.isdisjoint(facts.membership.seen_by(name))
+    return is_stopped and not quorate.isdisjoint(cluster.membership.seen_by(name))
 
 
-def _second_instance_findings(facts: Cluster, starts: list[_Start], gaining: Sequence[str]) -> Iterator[Finding]:
+def _second_instance_findings(cluster: Cluster, starts: list[_Start], gaining: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding for each node on which a guest would start that exists elsewhere.
 
     Without quorum, a guest can be neither held nor reconfigured. The fixes therefore stop what would start the guest.
     """
-    elsewhere, ha = _instances_elsewhere(facts, starts), facts.ha
+    elsewhere, ha = _instances_elsewhere(cluster, starts), cluster.ha
     conflicts: dict[tuple[bool, str], dict[int, str]] = {}
     for start in starts:
-        if conflict := elsewhere.get(start.vmid) or _other_owner(facts, start):
+        if conflict := elsewhere.get(start.vmid) or _other_owner(cluster, start):
             nodes = [node for node in gaining if _runs_lrm(ha, node)] if start.by_ha else [start.owner]
             for node in nodes:
                 conflicts.setdefault((start.by_ha, node), {})[start.vmid] = conflict
@@ -234,35 +234,37 @@ def _second_instance_findings(facts: Cluster, starts: list[_Start], gaining: Seq
         yield kind.finding(node, message, list(reasons.values()), affected=reasons)
 
 
-def _instances_elsewhere(facts: Cluster, starts: Sequence[_Start]) -> dict[int, str]:
+def _instances_elsewhere(cluster: Cluster, starts: Sequence[_Start]) -> dict[int, str]:
     """Return a clause for each guest that runs or would start on another node, or that a standby has taken over."""
-    comparison = compare_with_config(facts)
-    found = {pair.original.vmid: pair.description for pair in standby.second_instances(facts)}
+    comparison = compare_with_config(cluster)
+    found = {pair.original.vmid: pair.description for pair in standby.second_instances(cluster)}
     first_owners: dict[int, str] = {}
     for start in starts:
         if (first := first_owners.setdefault(start.vmid, start.owner)) != start.owner:
             found[start.vmid] = f"guest {start.vmid} would start on both {first} and {start.owner}"
-        running = [other.node for other in comparison.instances.get(start.vmid, ()) if _has_cluster_vmid(facts, other)]
+        running = [
+            other.node for other in comparison.instances.get(start.vmid, ()) if _has_cluster_vmid(cluster, other)
+        ]
         running += [other.node for other in comparison.of(start.vmid) if other.kind is Difference.SECOND_INSTANCE]
         if running:
             found[start.vmid] = f"guest {start.vmid} is running on {running[0]}"
     return found
 
 
-def _has_cluster_vmid(facts: Cluster, instance: Instance) -> bool:
+def _has_cluster_vmid(cluster: Cluster, instance: Instance) -> bool:
     """Check that the VMID alone identifies the process. A host outside the cluster may have unrelated guests."""
     if not instance.is_outside:
         return True
     # A separated member moves its configurations away before it rejoins, while its guests keep running.
-    has_config = any(guest.vmid == instance.vmid for guest in facts.node(instance.node).known_guests.or_else(()))
-    return facts.outside_hosts[instance.node] is Standing.HALF_JOINED and not has_config
+    has_config = any(guest.vmid == instance.vmid for guest in cluster.node(instance.node).known_guests.or_else(()))
+    return cluster.outside_hosts[instance.node] is Standing.HALF_JOINED and not has_config
 
 
-def _other_owner(facts: Cluster, start: _Start) -> str:
+def _other_owner(cluster: Cluster, start: _Start) -> str:
     """Return a clause if the quorate partition does not assign the guest to the member that would start it."""
-    ha = facts.ha
-    is_authoritative = any(node.name == ha.source_node for node in facts.quorate_nodes)
-    if not ha.guests.is_read or not is_authoritative or start.owner in facts.outside_hosts:
+    ha = cluster.ha
+    is_authoritative = any(node.name == ha.source_node for node in cluster.quorate_nodes)
+    if not ha.guests.is_read or not is_authoritative or start.owner in cluster.outside_hosts:
         return ""
     if (owner := ha.owner(start.vmid)) is None:
         return f"guest {start.vmid} no longer exists in the cluster"

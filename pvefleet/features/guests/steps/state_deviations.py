@@ -90,36 +90,36 @@ class _FinishedTask:
     task: GuestTask
 
 
-def deviations(facts: Cluster, promises: Iterable[GuestPromise], *, open_run: bool = False) -> tuple[Deviation, ...]:
+def deviations(cluster: Cluster, promises: Iterable[GuestPromise], *, open_run: bool = False) -> tuple[Deviation, ...]:
     """Return a deviation for each promise that does not hold or cannot be verified.
 
     *open_run* means that a deviation leaves the run open, so that its lease blocks the commands that repair a guest.
     """
-    observer = _observer(facts, open_run=open_run)
+    observer = _observer(cluster, open_run=open_run)
     return tuple(deviation for promise in promises if (deviation := observer.deviation(promise)))
 
 
 @cached_per_facts
-def _observer(facts: Cluster, *, open_run: bool) -> _Observer:
-    return _Observer(facts, open_run=open_run)
+def _observer(cluster: Cluster, *, open_run: bool) -> _Observer:
+    return _Observer(cluster, open_run=open_run)
 
 
 class _Observer:
     """Indexes the facts once, so that the cost is linear in the number of guests."""
 
-    def __init__(self, facts: Cluster, *, open_run: bool) -> None:
+    def __init__(self, cluster: Cluster, *, open_run: bool) -> None:
         self._open_run = open_run
-        inventory = facts.guest_inventory
+        inventory = cluster.guest_inventory
         self._guest_list_read = inventory.known
-        self._guests = facts.guests_by_vmid
+        self._guests = cluster.guests_by_vmid
         self._running_on = {vmid: (node,) for vmid, node in inventory.running_unowned} | dict(inventory.running_twice)
-        self._ha = facts.ha
-        self._nodes = {node.name: node for node in facts.nodes}
+        self._ha = cluster.ha
+        self._nodes = {node.name: node for node in cluster.nodes}
         self._tasks_read: set[str] = set()
         self._active_tasks: dict[int | str, str] = {}
         """The running task by guest ID; by node name for a task that handles all guests of that node."""
         self._finished_tasks: dict[int | None, list[_FinishedTask]] = {}
-        for node in facts.responding_nodes:
+        for node in cluster.responding_nodes:
             if not ((seen := node.get(GUEST_TASKS)) and (listing := seen.or_none)):
                 continue
             self._tasks_read.add(node.name)

@@ -65,8 +65,8 @@ class Decision:
     needs_memory: bool = False
 
 
-def decide(facts: Cluster, node: ClusterNode, request: SourceRequest) -> Decision:
-    """Return the source for *node*. *facts* must include DATABASE_CHECK, EVIDENCE, GUESTS and HA."""
+def decide(cluster: Cluster, node: ClusterNode, request: SourceRequest) -> Decision:
+    """Return the source for *node*. The facts must include DATABASE_CHECK, EVIDENCE, GUESTS and HA."""
     seen = node[DATABASE_CHECK]
     if not seen.is_read:
         message = f"the database of {node.name} could not be checked"
@@ -74,18 +74,18 @@ def decide(facts: Cluster, node: ClusterNode, request: SourceRequest) -> Decisio
         return Decision(findings=(kinds.REPAIR_STATE_UNKNOWN.finding(node.name, message, evidence),))
     damaged = seen.value.copy
     # A standalone node may have lost its /etc/pve without a trace, so the operator can insist on a backup.
-    if not damaged.defects and (sources.is_clustered(facts, node) or not (request.backup or request.file)):
+    if not damaged.defects and (sources.is_clustered(cluster, node) or not (request.backup or request.file)):
         return Decision()
-    if blockers := tuple(node_blockers(facts, node)):
+    if blockers := tuple(node_blockers(cluster, node)):
         return Decision(findings=blockers)
-    if peers := sources.supplying_peers(facts, node):
+    if peers := sources.supplying_peers(cluster, node):
         if request != SourceRequest():
             message = f"{peers[0]} is online, and an older copy must not replace its database"
             return Decision(findings=(kinds.PEER_HAS_DATABASE.finding(node.name, message, fix=_USE_PEERS),))
-        return Decision(Method.PEERS, tuple(_peer_risks(facts, node, damaged, peers)), peers)
-    findings = (*peer_blockers(facts, node), *_damaged_peer_risks(facts, node, damaged))
-    decision = _own_source(facts, node, damaged, request)
-    if sources.is_clustered(facts, node):
+        return Decision(Method.PEERS, tuple(_peer_risks(cluster, node, damaged, peers)), peers)
+    findings = (*peer_blockers(cluster, node), *_damaged_peer_risks(cluster, node, damaged))
+    decision = _own_source(cluster, node, damaged, request)
+    if sources.is_clustered(cluster, node):
         findings += tuple(map(_with_effect_on_peers, decision.findings))
         return replace(decision, findings=findings)
     return decision
@@ -101,7 +101,7 @@ def _with_effect_on_peers(finding: Finding) -> Finding:
     return replace(finding, evidence=(*finding.evidence, effect))
 
 
-def node_blockers(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
+def node_blockers(cluster: Cluster, node: ClusterNode) -> Iterator[Finding]:
     """Yield what keeps pmxcfs on *node* from being stopped safely, or from reaching the other nodes."""
     name, pmxcfs = node.name, node.pmxcfs.or_none
     watchdog = node.watchdog.or_none
@@ -111,7 +111,7 @@ def node_blockers(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
     elif watchdog.armed and not pmxcfs.writable:
         message = f"the HA watchdog of {name} is armed, and /etc/pve is not writable"
         yield kinds.WATCHDOG_CANNOT_BE_RELEASED.finding(name, message)
-    if not sources.is_clustered(facts, node):
+    if not sources.is_clustered(cluster, node):
         return
     if not node.conf_running_file.is_read:
         message = f"{name} is a cluster member, but its /etc/corosync/corosync.conf is missing or unreadable"
@@ -123,14 +123,14 @@ def node_blockers(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
         yield kinds.REPAIR_NEEDS_COROSYNC.finding(name, f"corosync is not responding on {name}", fix=fix)
 
 
-def peer_blockers(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
+def peer_blockers(cluster: Cluster, node: ClusterNode) -> Iterator[Finding]:
     """Yield a finding for each other member that is neither confirmed down nor unable to load its own database."""
-    if not sources.is_clustered(facts, node):
+    if not sources.is_clustered(cluster, node):
         return
-    proofs, damaged = {proof.node: proof for proof in facts.proofs}, _damaged_peers(facts, node)
-    responding = {peer.name for peer in facts.responding_nodes}
-    retry = fix_for_timeout(facts.responding_nodes, "quorum", "members", "folders")
-    for peer in facts.membership.peers:
+    proofs, damaged = {proof.node: proof for proof in cluster.proofs}, _damaged_peers(cluster, node)
+    responding = {peer.name for peer in cluster.responding_nodes}
+    retry = fix_for_timeout(cluster.responding_nodes, "quorum", "members", "folders")
+    for peer in cluster.membership.peers:
         name, proof = peer.name, proofs.get(peer.name)
         if name == node.name or name in damaged:
             continue
@@ -144,19 +144,19 @@ def peer_blockers(facts: Cluster, node: ClusterNode) -> Iterator[Finding]:
             yield from proof.findings
 
 
-def _damaged_peers(facts: Cluster, node: ClusterNode) -> dict[str, DatabaseCopy]:
+def _damaged_peers(cluster: Cluster, node: ClusterNode) -> dict[str, DatabaseCopy]:
     """Return the databases of the other members on which pmxcfs is stopped and cannot start."""
-    members = {peer.name for peer in facts.membership.peers} - {node.name}
+    members = {peer.name for peer in cluster.membership.peers} - {node.name}
     return {
         peer.name: check.copy
-        for peer in facts.responding_nodes
+        for peer in cluster.responding_nodes
         if peer.name in members and peer.pmxcfs.or_none and not peer.pmxcfs.value.mounted
         if (check := peer[DATABASE_CHECK].or_none) and check.copy.stops_pmxcfs
     }
 
 
-def _damaged_peer_risks(facts: Cluster, node: ClusterNode, damaged: DatabaseCopy) -> Iterator[Finding]:
-    if sources.is_clustered(facts, node) and (peers := _damaged_peers(facts, node)):
+def _damaged_peer_risks(cluster: Cluster, node: ClusterNode, damaged: DatabaseCopy) -> Iterator[Finding]:
+    if sources.is_clustered(cluster, node) and (peers := _damaged_peers(cluster, node)):
         evidence = [
             f"{name}: version {copy.version}, {'all rows are readable' if copy.is_complete else 'rows are lost'}"
             for name, copy in {node.name: damaged, **peers}.items()
@@ -165,9 +165,9 @@ def _damaged_peer_risks(facts: Cluster, node: ClusterNode, damaged: DatabaseCopy
         yield kinds.ALL_DATABASES_DAMAGED.finding(node.name, message, evidence)
 
 
-def _peer_risks(facts: Cluster, node: ClusterNode, damaged: DatabaseCopy, peers: tuple[str, ...]) -> list[Finding]:
+def _peer_risks(cluster: Cluster, node: ClusterNode, damaged: DatabaseCopy, peers: tuple[str, ...]) -> list[Finding]:
     """Return the risks of replacing *damaged* with the database of the *peers*."""
-    peer = facts.responding_node(peers[0])
+    peer = cluster.responding_node(peers[0])
     if peer is None:
         message = f"could not determine whether {node.name} has changes that the other nodes lack"
         return [kinds.REPAIR_LOSES_DATA.finding(node.name, message, [f"online, but not readable: {listed(peers)}"])]
@@ -186,16 +186,16 @@ def _peer_risks(facts: Cluster, node: ClusterNode, damaged: DatabaseCopy, peers:
     return [*losses, *_owner_risks(node, owners)]
 
 
-def _own_source(facts: Cluster, node: ClusterNode, damaged: DatabaseCopy, request: SourceRequest) -> Decision:
+def _own_source(cluster: Cluster, node: ClusterNode, damaged: DatabaseCopy, request: SourceRequest) -> Decision:
     """Choose between a repaired copy and a backup. The copy is newer, and is preferred unless rows are lost."""
-    rated = sources.rated_backups(facts, node)
+    rated = sources.rated_backups(cluster, node)
     is_blank = sources.has_defect(damaged, "local-mode", "recreated") and damaged.is_complete
     is_blank = is_blank and not guest_owners(damaged.files)
     # A backup that was made after the loss is as blank as the database.
     usable = [backup for backup in rated if backup.is_usable and (_has_guests(backup) or not is_blank)]
     newest = next(iter(usable), None)
     if request.file:
-        return _from_backup(node, damaged, sources.rate_backup(facts, node, request.file))
+        return _from_backup(node, damaged, sources.rate_backup(cluster, node, request.file))
     if request.backup not in ("", NEWEST):
         wanted = request.backup.rstrip("/")
         named = next((backup for backup in rated if f"/{backup.backup.path}".endswith(f"/{wanted}")), None)

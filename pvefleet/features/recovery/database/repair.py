@@ -137,17 +137,17 @@ class RepairDatabase(Procedure[RepairPremise]):
             return Confirmation()
         return Confirmation(self.special_hosts.off_confirmation or f"repair {self.node}")
 
-    def _decide(self, facts: Cluster) -> Decision:
-        return decide(facts, facts.node(self.node), self.source)
+    def _decide(self, cluster: Cluster) -> Decision:
+        return decide(cluster, cluster.node(self.node), self.source)
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        decision = self._decide(facts)
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        decision = self._decide(cluster)
         yield from decision.findings
         if decision.method is not None:
-            yield from rejoin_refusals(facts, self.node)
+            yield from rejoin_refusals(cluster, self.node)
 
-    def premise(self, facts: Cluster) -> RepairPremise:
-        node, decision = facts.node(self.node), self._decide(facts)
+    def premise(self, cluster: Cluster) -> RepairPremise:
+        node, decision = cluster.node(self.node), self._decide(cluster)
         check, backup = node[DATABASE_CHECK].or_none, decision.backup
         if decision == Decision():
             raise NothingToDo(f"the database of {self.node} is intact")
@@ -158,14 +158,14 @@ class RepairDatabase(Procedure[RepairPremise]):
             changes += ("+ the files that are lost on the disk are taken from the running pmxcfs",)
         if backup and backup.copy:
             changes += backup_lines(check.copy, backup.copy)
-        names = facts.names
-        owners = _new_owners(facts, decision, check.copy)
+        names = cluster.names
+        owners = _new_owners(cluster, decision, check.copy)
         return RepairPremise(
             decision.method,
             node.pve_name,
             tuple(defect.kind for defect in check.copy.defects),
             changes,
-            sources.is_clustered(facts, node),
+            sources.is_clustered(cluster, node),
             sources.is_mounted(node),
             tuple(names.in_cluster(peer) for peer in decision.peers),
             backup.path if backup else "",
@@ -175,13 +175,13 @@ class RepairDatabase(Procedure[RepairPremise]):
             holds_guests=decision.method is Method.BACKUP,
         )
 
-    def plan_details(self, premise: RepairPremise | None, facts: Cluster) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: RepairPremise | None, cluster: Cluster) -> Details:  # noqa: ARG002
         return Details(diff=premise.changes if premise else ())
 
-    def impact(self, premise: RepairPremise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: RepairPremise, cluster: Cluster) -> tuple[str, ...]:
         lines = [f"guests keep running; new SSH logins to {self.node} may fail until pmxcfs has started"]
-        node = facts.node(self.node)
-        check, backup, quorum = node[DATABASE_CHECK].or_none, self._decide(facts).backup, node.quorum.or_none
+        node = cluster.node(self.node)
+        check, backup, quorum = node[DATABASE_CHECK].or_none, self._decide(cluster).backup, node.quorum.or_none
         if check and premise.method is not Method.PEERS:
             source, before = backup.copy if backup and backup.copy else check.copy, check.copy.version
             entries = source.entries + (ADDED_ENTRIES if premise.holds_guests else 0)
@@ -305,9 +305,9 @@ class RepairDatabase(Procedure[RepairPremise]):
         )
 
 
-def _new_owners(facts: Cluster, decision: Decision, damaged: DatabaseCopy) -> dict[int, str]:
+def _new_owners(cluster: Cluster, decision: Decision, damaged: DatabaseCopy) -> dict[int, str]:
     """Return the owner of each guest in the new database."""
-    peers = (facts.responding_node(name) for name in decision.peers)
+    peers = (cluster.responding_node(name) for name in decision.peers)
     for peer in peers:
         if peer and peer.known_guests.is_read:
             return {guest.vmid: guest.node for guest in peer.known_guests.value}
@@ -343,37 +343,37 @@ def _limited(lines: list[str]) -> tuple[str, ...]:
     return (*lines[:_MAX_LINES], *rest)
 
 
-def can_stop_pmxcfs(facts: Cluster, *, node: str) -> Verdict:
+def can_stop_pmxcfs(cluster: Cluster, *, node: str) -> Verdict:
     """Check that the HA watchdog of *node* can be released, and that corosync is running if it is a cluster member."""
-    blocker = next(node_blockers(facts, facts.node(node)), None)
+    blocker = next(node_blockers(cluster, cluster.node(node)), None)
     return unmet(blocker.message) if blocker else MET
 
 
-def has_supplying_peer(facts: Cluster, *, node: str) -> Verdict:
+def has_supplying_peer(cluster: Cluster, *, node: str) -> Verdict:
     """Check that another node would fill an empty database on *node*."""
-    peers = sources.supplying_peers(facts, facts.node(node))
+    peers = sources.supplying_peers(cluster, cluster.node(node))
     return MET if peers else unmet(f"no other node can supply a database to {node}")
 
 
-def has_no_other_source(facts: Cluster, *, node: str) -> Verdict:
+def has_no_other_source(cluster: Cluster, *, node: str) -> Verdict:
     """Check that every other member is still confirmed down, or still unable to load its own database."""
-    blocker = next(peer_blockers(facts, facts.node(node)), None)
+    blocker = next(peer_blockers(cluster, cluster.node(node)), None)
     return unmet(blocker.message) if blocker else MET
 
 
-def is_repaired(facts: Cluster, *, node: str, repair: str) -> Verdict:
+def is_repaired(cluster: Cluster, *, node: str, repair: str) -> Verdict:
     """Check that pmxcfs has started on the new database, and that the repair has nothing left to do."""
-    return _has_ended_in(facts, node, repair, (DONE,), f"the database of {node} has not been replaced")
+    return _has_ended_in(cluster, node, repair, (DONE,), f"the database of {node} has not been replaced")
 
 
-def has_old_database(facts: Cluster, *, node: str, repair: str) -> Verdict:
+def has_old_database(cluster: Cluster, *, node: str, repair: str) -> Verdict:
     """Check that the repair has not replaced the database, or has put the old one back, and is no longer running."""
-    return _has_ended_in(facts, node, repair, ("", ROLLED_BACK), f"{node} still has the new database")
+    return _has_ended_in(cluster, node, repair, ("", ROLLED_BACK), f"{node} still has the new database")
 
 
-def _has_ended_in(facts: Cluster, node: str, repair: str, states: tuple[str, ...], otherwise: str) -> Verdict:
+def _has_ended_in(cluster: Cluster, node: str, repair: str, states: tuple[str, ...], otherwise: str) -> Verdict:
     """Check the state that the task has left. A failure after which the node is unchanged counts as a refusal."""
-    node_facts, task = facts.node(node), detached_tasks.task_on(facts, node=node, task=TASK)
+    node_facts, task = cluster.node(node), detached_tasks.task_on(cluster, node=node, task=TASK)
     check = node_facts[DATABASE_CHECK].or_none
     if task and task.running:
         return unmet(f"{node}: {task.last_line or 'the repair has started'}")
@@ -387,9 +387,9 @@ def _has_ended_in(facts: Cluster, node: str, repair: str, states: tuple[str, ...
     return Verdict(False, otherwise, final=True, needs_second_poll=True)
 
 
-def is_intact(facts: Cluster, *, node: str) -> Verdict:
+def is_intact(cluster: Cluster, *, node: str) -> Verdict:
     """Check that pmxcfs is running on *node*, and that its database has no defects."""
-    node_facts = facts.node(node)
+    node_facts = cluster.node(node)
     check = node_facts[DATABASE_CHECK].or_none
     if check is None:
         return unmet(f"the database of {node} could not be checked")

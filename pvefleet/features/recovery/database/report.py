@@ -74,21 +74,21 @@ class DatabaseReport(ClusterReport):
         return "the pmxcfs database"
 
 
-def database_report(facts: Cluster, names: Sequence[str]) -> DatabaseReport:
+def database_report(cluster: Cluster, names: Sequence[str]) -> DatabaseReport:
     """Return the report for the nodes *names*, or for all nodes if none is named."""
-    nodes = [node for node in facts.nodes if node.name in names] or list(facts.nodes)
-    rows, selected = tuple(_row(facts, node) for node in nodes), {node.name for node in nodes}
+    nodes = [node for node in cluster.nodes if node.name in names] or list(cluster.nodes)
+    rows, selected = tuple(_row(cluster, node) for node in nodes), {node.name for node in nodes}
     findings = [finding for row in rows for finding in _defect_findings(row)]
     for node in nodes:
         findings += unread_source_findings(node, (node[DATABASE_CHECK],)) if node.responded else ()
-    others = (*unreachable_node_findings(facts, facts.membership), *timeout_findings(facts, findings))
+    others = (*unreachable_node_findings(cluster, cluster.membership), *timeout_findings(cluster, findings))
     findings += [finding for finding in others if finding.subject in selected]
-    fields = common_fields(facts, findings, nodes_read=sum(node.responded for node in nodes), timeouts_reported=True)
+    fields = common_fields(cluster, findings, nodes_read=sum(node.responded for node in nodes), timeouts_reported=True)
     fields["nodes_total"] = len(nodes)
     return DatabaseReport(**fields, nodes=rows)
 
 
-def _row(facts: Cluster, node: ClusterNode) -> DatabaseRow:
+def _row(cluster: Cluster, node: ClusterNode) -> DatabaseRow:
     check, running = node[DATABASE_CHECK].or_none, node.pmxcfs.value.mounted if node.pmxcfs.or_none else None
     if check is None:
         return DatabaseRow(node.name, DatabaseResult.UNKNOWN, running)
@@ -103,7 +103,7 @@ def _row(facts: Cluster, node: ClusterNode) -> DatabaseRow:
         copy.entries,
         check.wal_bytes,
         copy.defects,
-        tuple(map(_backup_row, sources.rated_backups(facts, node))) if copy.defects else (),
+        tuple(map(_backup_row, sources.rated_backups(cluster, node))) if copy.defects else (),
     )
 
 

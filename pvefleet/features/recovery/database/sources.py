@@ -48,22 +48,22 @@ def is_mounted(node: ClusterNode) -> bool:
     return bool(node.pmxcfs.or_none and node.pmxcfs.value.mounted)
 
 
-def is_clustered(facts: Cluster, node: ClusterNode) -> bool:
+def is_clustered(cluster: Cluster, node: ClusterNode) -> bool:
     """Return whether anything says that *node* is a cluster member. A damaged database alone cannot rule that out."""
     check = node[DATABASE_CHECK].or_none
     return (
         node.conf_running_file.kind is not ProblemKind.ABSENT
         or bool(check and check.copy.cluster)
-        or facts.membership.by_name(node.name) is not None
+        or cluster.membership.by_name(node.name) is not None
     )
 
 
-def healthy_peers(facts: Cluster, node: ClusterNode) -> tuple[str, ...]:
+def healthy_peers(cluster: Cluster, node: ClusterNode) -> tuple[str, ...]:
     """Return the nodes that would fill an empty database on *node*: their pmxcfs is connected to the same corosync."""
-    connected = facts.membership.seen_by(node.name)
+    connected = cluster.membership.seen_by(node.name)
     return tuple(
         peer.name
-        for peer in facts.responding_nodes
+        for peer in cluster.responding_nodes
         if peer.name in connected
         and peer.members.or_none
         and peer.members.value.cluster
@@ -72,17 +72,17 @@ def healthy_peers(facts: Cluster, node: ClusterNode) -> tuple[str, ...]:
     )
 
 
-def supplying_peers(facts: Cluster, node: ClusterNode) -> tuple[str, ...]:
+def supplying_peers(cluster: Cluster, node: ClusterNode) -> tuple[str, ...]:
     """Return the healthy peers or, if there is none, the unreadable nodes that are in the membership of *node*.
 
     Without /etc/pve, a node lacks the other nodes' host keys, so pvefleet on its console may not be able to read them.
     """
-    status, responding = node.quorum.or_none, {peer.name for peer in facts.responding_nodes}
-    members = (facts.membership.by_id(member.nodeid) for member in (status.members if status else ()))
-    return healthy_peers(facts, node) or tuple(peer.name for peer in members if peer and peer.name not in responding)
+    status, responding = node.quorum.or_none, {peer.name for peer in cluster.responding_nodes}
+    members = (cluster.membership.by_id(member.nodeid) for member in (status.members if status else ()))
+    return healthy_peers(cluster, node) or tuple(peer.name for peer in members if peer and peer.name not in responding)
 
 
-def rated_backups(facts: Cluster, node: ClusterNode) -> tuple[RatedBackup, ...]:
+def rated_backups(cluster: Cluster, node: ClusterNode) -> tuple[RatedBackup, ...]:
     """Return the backups on *node*, the one with the latest write first."""
     check = node[DATABASE_CHECK].or_none
     newest_first = sorted(
@@ -90,12 +90,12 @@ def rated_backups(facts: Cluster, node: ClusterNode) -> tuple[RatedBackup, ...]:
         key=lambda backup: (backup.copy.written_at, backup.copy.version, backup.path) if backup.copy else (0, 0, ""),
         reverse=True,
     )
-    return tuple(rate_backup(facts, node, backup) for backup in newest_first)
+    return tuple(rate_backup(cluster, node, backup) for backup in newest_first)
 
 
-def rate_backup(facts: Cluster, node: ClusterNode, backup: DatabaseBackup) -> RatedBackup:
+def rate_backup(cluster: Cluster, node: ClusterNode, backup: DatabaseBackup) -> RatedBackup:
     """Decide whether *backup* can replace the database of *node*."""
-    copy, clustered = backup.copy, is_clustered(facts, node)
+    copy, clustered = backup.copy, is_clustered(cluster, node)
     if copy is None or copy.defects:
         return RatedBackup(backup, BackupFit.UNUSABLE, str(copy.defects[0]) if copy else backup.error)
     if clustered and not copy.cluster:

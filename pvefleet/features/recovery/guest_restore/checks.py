@@ -31,82 +31,84 @@ from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 
 
 @cached_per_facts
-def nodes_without_pmxcfs(facts: Cluster) -> frozenset[str]:
+def nodes_without_pmxcfs(cluster: Cluster) -> frozenset[str]:
     """Return the quorate nodes whose pmxcfs is stopped or hung. A restore changes nothing on them."""
-    return frozenset(node.name for node in facts.deciding_nodes if lacks_pmxcfs(node))
+    return frozenset(node.name for node in cluster.deciding_nodes if lacks_pmxcfs(node))
 
 
-def writable_nodes(facts: Cluster) -> tuple[str, ...]:
+def writable_nodes(cluster: Cluster) -> tuple[str, ...]:
     """Return the nodes that can create a guest."""
-    return tuple(node.name for node in facts.deciding_nodes if can_start_guests(facts, node=node.name).met)
+    return tuple(node.name for node in cluster.deciding_nodes if can_start_guests(cluster, node=node.name).met)
 
 
-def why_cluster_is_not_ready(facts: Cluster) -> str:
+def why_cluster_is_not_ready(cluster: Cluster) -> str:
     """Return why the state of quorum and /etc/pve allows no restore, or an empty string."""
-    if unconfirmed := why_owners_are_unconfirmed(facts):
+    if unconfirmed := why_owners_are_unconfirmed(cluster):
         return unconfirmed
-    if unlisted := ", ".join(node.name for node in facts.confirming_nodes if not node.known_guests.is_read):
+    if unlisted := ", ".join(node.name for node in cluster.confirming_nodes if not node.known_guests.is_read):
         return f"the guest list of {unlisted} could not be read"
-    if not writable_nodes(facts):
-        if late := ", ".join(node.name for node in facts.responding_nodes if node.quorum.kind is ProblemKind.TIMED_OUT):
+    if not writable_nodes(cluster):
+        if late := ", ".join(
+            node.name for node in cluster.responding_nodes if node.quorum.kind is ProblemKind.TIMED_OUT
+        ):
             return f"the quorum status of {late} could not be read"
         return "no reachable node is quorate and can write to /etc/pve"
-    return "" if confirmed_owners(facts).is_read else "the nodes do not agree on which node owns each guest"
+    return "" if confirmed_owners(cluster).is_read else "the nodes do not agree on which node owns each guest"
 
 
-def is_owned_by(facts: Cluster, *, vmid: int, nodes: Sequence[str]) -> Verdict:
+def is_owned_by(cluster: Cluster, *, vmid: int, nodes: Sequence[str]) -> Verdict:
     """Check that one of *nodes* has the guest's configuration. An empty name stands for no configuration."""
     # Other guests are being created meanwhile, so the nodes need to agree only about this one.
-    owner = facts.confirmed_owner(vmid).or_none
-    if owner is None or owner in nodes_without_pmxcfs(facts):
+    owner = cluster.confirmed_owner(vmid).or_none
+    if owner is None or owner in nodes_without_pmxcfs(cluster):
         return gates.OWNERS_DISAGREE
     if owner in nodes:
         return MET
     return unmet(f"guest {vmid} has a configuration on {owner}" if owner else f"guest {vmid} has no configuration")
 
 
-def runs_nowhere(facts: Cluster, *, vmid: int) -> Verdict:
+def runs_nowhere(cluster: Cluster, *, vmid: int) -> Verdict:
     """Check that no member runs a VM or container with this VMID. A member without quorum may be unread."""
-    outside = facts.outside_hosts
+    outside = cluster.outside_hosts
     running = (
-        node for node in facts.responding_nodes if node.name not in outside and gates.nodes_running([node], vmid)
+        node for node in cluster.responding_nodes if node.name not in outside and gates.nodes_running([node], vmid)
     )
-    return gates.runs_on_none_of((*running, *facts.deciding_nodes), vmid)
+    return gates.runs_on_none_of((*running, *cluster.deciding_nodes), vmid)
 
 
-def is_not_replicating(facts: Cluster, *, vmid: int, node: str) -> Verdict:
+def is_not_replicating(cluster: Cluster, *, vmid: int, node: str) -> Verdict:
     """Check that no replication run of the guest is in progress on its *node*. Disabling a job does not stop one."""
-    owner = facts.replication.owners.get(node)
+    owner = cluster.replication.owners.get(node)
     if owner is None or owner.running is None:
         return unmet(f"the replication state on {node} could not be read")
     busy = any(guest == vmid for guest, _ in owner.running)
     return unmet(f"a replication run of guest {vmid} is still in progress") if busy else MET
 
 
-def has_receipt(facts: Cluster, *, node: str, receipts: Sequence[str]) -> Verdict:
+def has_receipt(cluster: Cluster, *, node: str, receipts: Sequence[str]) -> Verdict:
     """Check that *node* has one of these receipts."""
-    found = (detached_tasks.task_on(facts, node=node, task=receipt) for receipt in receipts)
+    found = (detached_tasks.task_on(cluster, node=node, task=receipt) for receipt in receipts)
     if any(task is not None and task.exit == 0 for task in found):
         return MET
     return unmet(f"{node} has no record that the command succeeded")
 
 
-def is_online(facts: Cluster, *, node: str) -> Verdict:
+def is_online(cluster: Cluster, *, node: str) -> Verdict:
     """Check that *node* is not known to be down, so that its tasks are worth waiting for."""
-    if node in offline_nodes(facts) and all(member.name != node for member in facts.responding_nodes):
+    if node in offline_nodes(cluster) and all(member.name != node for member in cluster.responding_nodes):
         return Verdict(False, f"{node} has left the cluster", final=True, needs_second_poll=True)
     return MET
 
 
-def task_succeeded(facts: Cluster, *, node: str, task: str, receipts: Sequence[str], advice: str) -> Verdict:
+def task_succeeded(cluster: Cluster, *, node: str, task: str, receipts: Sequence[str], advice: str) -> Verdict:
     """Check that a queued *task* has left one of its *receipts*. *advice* is added to the reason of a failure."""
-    if has_receipt(facts, node=node, receipts=receipts).met:
+    if has_receipt(cluster, node=node, receipts=receipts).met:
         return MET
-    if not (online := is_online(facts, node=node)).met:
+    if not (online := is_online(cluster, node=node)).met:
         return online
-    record = detached_tasks.task_on(facts, node=node, task=task)
+    record = detached_tasks.task_on(cluster, node=node, task=task)
     if record is None:
-        is_read = detached_tasks.is_not_running(facts, node=node, task=task)
+        is_read = detached_tasks.is_not_running(cluster, node=node, task=task)
         # A task that is dropped from the queue leaves no record.
         return Verdict(False, "the task has not run", final=True, needs_second_poll=True) if is_read.met else is_read
     if record.running:
@@ -117,16 +119,16 @@ def task_succeeded(facts: Cluster, *, node: str, task: str, receipts: Sequence[s
     return failed_permanently(f"{reason}{advice}", undone=record.exit == REFUSED)
 
 
-def has_damaged_archive(facts: Cluster, guest: RestoredGuest) -> bool:
-    """Return whether the guest's last task has found its archive damaged. *facts* must hold TASKS."""
-    record = detached_tasks.task_on(facts, node=guest.node, task=f"restore-{guest.vmid}")
+def has_damaged_archive(cluster: Cluster, guest: RestoredGuest) -> bool:
+    """Return whether the guest's last task has found its archive damaged. The facts must hold TASKS."""
+    record = detached_tasks.task_on(cluster, node=guest.node, task=f"restore-{guest.vmid}")
     return record is not None and (record.last_line.startswith(DAMAGED) or is_archive_damage(record.failure_line))
 
 
-def volumes_are_renamed(facts: Cluster, *, volumes: Sequence[OldVolume], back: bool = False) -> Verdict:
+def volumes_are_renamed(cluster: Cluster, *, volumes: Sequence[OldVolume], back: bool = False) -> Verdict:
     """Check that all *volumes* exist under their new names or, with *back*, under their original names only."""
     for volume in volumes:
-        pool = pool_of(facts, volume.node)
+        pool = pool_of(cluster, volume.node)
         if pool is None:
             return unmet(f"the ZFS pools of {volume.node} could not be read")
         if unavailable := pool.unavailable((volume.aside,)):
@@ -137,13 +139,13 @@ def volumes_are_renamed(facts: Cluster, *, volumes: Sequence[OldVolume], back: b
     return MET
 
 
-def no_native_restore_runs(facts: Cluster, *, node: str, vmid: int) -> Verdict:
-    """Check that no Proxmox VE task is restoring *vmid* on *node*. *facts* must hold GUEST_MARKS.
+def no_native_restore_runs(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
+    """Check that no Proxmox VE task is restoring *vmid* on *node*. The facts must hold GUEST_MARKS.
 
     Such a task can outlive the script that started it. When it fails, it deletes the configuration and the volumes of
     the VMID by name, whichever guest they belong to by then.
     """
-    for task in facts.node(node)[GUEST_MARKS].tasks.value:
+    for task in cluster.node(node)[GUEST_MARKS].tasks.value:
         if task.upid.type in ("qmrestore", "vzrestore") and task.upid.id == str(vmid):
             return unmet(f"the Proxmox VE task that restores guest {vmid} is still running on {node}")
     return MET

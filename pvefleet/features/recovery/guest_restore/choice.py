@@ -115,12 +115,12 @@ class Choice:
     kept: tuple[int, ...] = ()
 
 
-def points_of(facts: Cluster, options: RestoreOptions, vmid: int) -> list[RestorePoint]:
+def points_of(cluster: Cluster, options: RestoreOptions, vmid: int) -> list[RestorePoint]:
     """Return the restore points of one guest, newest first. Another cluster's guest with this VMID is a different one.
 
     Without ``--from``, its backups count only if this cluster has none, or ``--archive`` names one of them.
     """
-    points = restore_points(facts).by_vmid.get(vmid, ())
+    points = restore_points(cluster).by_vmid.get(vmid, ())
     if options.source:
         return [point for point in points if point.storage == options.source.backups]
     foreign = {table.backups for table in options.standby_tables}
@@ -131,7 +131,7 @@ def points_of(facts: Cluster, options: RestoreOptions, vmid: int) -> list[Restor
 
 
 def newest_points(
-    facts: Cluster, vmids: Sequence[int], options: RestoreOptions, kept: Mapping[int, str] | None = None
+    cluster: Cluster, vmids: Sequence[int], options: RestoreOptions, kept: Mapping[int, str] | None = None
 ) -> dict[int, RestorePoint]:
     """Return each guest's newest restore point that the options allow. A guest without one is omitted.
 
@@ -141,58 +141,58 @@ def newest_points(
     for vmid in vmids:
         allowed = [
             point
-            for point in points_of(facts, options, vmid)
+            for point in points_of(cluster, options, vmid)
             if (options.before is None or point.taken < options.before) and options.archive in ("", point.volid)
         ]
         if allowed:
             preferred = [point for point in allowed if kept and point.volid == kept.get(vmid)]
-            found[vmid] = min(preferred or allowed, key=partial(_rank, facts, options.to))
+            found[vmid] = min(preferred or allowed, key=partial(_rank, cluster, options.to))
     return found
 
 
-def _rank(facts: Cluster, target: str, point: RestorePoint) -> tuple[int, bool, bool, bool]:
+def _rank(cluster: Cluster, target: str, point: RestorePoint) -> tuple[int, bool, bool, bool]:
     """Rank the newest backup first. A sync job copies backups to a second server, which is usually the slower one."""
-    coverage = job_coverage(facts).get(point.vmid)
+    coverage = job_coverage(cluster).get(point.vmid)
     is_original = coverage is not None and any(job.storage == point.storage for job in coverage.active)
     return -point.taken, not point.is_usable, target not in point.nodes, not is_original
 
 
-def _other_copies(facts: Cluster, options: RestoreOptions, point: RestorePoint) -> list[RestorePoint]:
-    points = points_of(facts, options, point.vmid)
+def _other_copies(cluster: Cluster, options: RestoreOptions, point: RestorePoint) -> list[RestorePoint]:
+    points = points_of(cluster, options, point.vmid)
     return [other for other in points if other.taken == point.taken and other.volid != point.volid and other.is_usable]
 
 
 def points_to_read(
-    facts: Cluster, vmids: Sequence[int], options: RestoreOptions, kept: Mapping[int, str] | None = None
+    cluster: Cluster, vmids: Sequence[int], options: RestoreOptions, kept: Mapping[int, str] | None = None
 ) -> Iterator[RestorePoint]:
     """Yield the restore points whose configuration :func:`choose_backups` needs."""
-    existing = {guest.vmid for guest in facts.guests}
-    for vmid, point in newest_points(facts, vmids, options, kept).items():
-        older = None if vmid in existing and not options.source else _previous_point(facts, options, point)
+    existing = {guest.vmid for guest in cluster.guests}
+    for vmid, point in newest_points(cluster, vmids, options, kept).items():
+        older = None if vmid in existing and not options.source else _previous_point(cluster, options, point)
         yield from (wanted for wanted in (point, older) if wanted and not wanted.lacks_key)
 
 
-def _previous_point(facts: Cluster, options: RestoreOptions, point: RestorePoint) -> RestorePoint | None:
-    return next((older for older in points_of(facts, options, point.vmid) if older.taken < point.taken), None)
+def _previous_point(cluster: Cluster, options: RestoreOptions, point: RestorePoint) -> RestorePoint | None:
+    return next((older for older in points_of(cluster, options, point.vmid) if older.taken < point.taken), None)
 
 
 def choose_backups(
-    facts: Cluster,
+    cluster: Cluster,
     options: RestoreOptions,
     vmids: Sequence[int],
     configs: Mapping[RestorePoint, Seen[ArchiveConfig]],
     kept: Mapping[int, str] | None = None,
 ) -> Choice:
     """Return the backups of *vmids*. *configs* covers :func:`points_to_read`."""
-    points = newest_points(facts, vmids, options, kept)
+    points = newest_points(cluster, vmids, options, kept)
     backups, unusable = [], []
     for vmid in vmids:
         if (point := points.get(vmid)) is None:
-            unusable.append(_no_backup_finding(facts, vmid, options))
+            unusable.append(_no_backup_finding(cluster, vmid, options))
             continue
-        older = _previous_point(facts, options, point)
+        older = _previous_point(cluster, options, point)
         previous = older.taken if older else None
-        copies = _other_copies(facts, options, point)
+        copies = _other_copies(cluster, options, point)
         if point.lacks_key:
             unusable.append(_key_finding(point))
         elif point.verification is Verification.FAILED and (options.verify or not options.archive):
@@ -211,10 +211,10 @@ def choose_backups(
                     _chosen(point, config, previous),
                     earlier=planning_options(earlier.conf if earlier else None),
                     copies=storages,
-                    newest_offered=points_of(facts, options, vmid)[0].taken if options.chooses_backup else 0,
+                    newest_offered=points_of(cluster, options, vmid)[0].taken if options.chooses_backup else 0,
                 )
             )
-    return Choice(tuple(backups), tuple(unusable), tuple(_remarks(facts, options, vmids)), tuple(kept or ()))
+    return Choice(tuple(backups), tuple(unusable), tuple(_remarks(cluster, options, vmids)), tuple(kept or ()))
 
 
 def planning_options(conf: GuestConf | None) -> Options:
@@ -238,8 +238,8 @@ def _chosen(point: RestorePoint, config: ArchiveConfig, previous: int | None) ->
     )
 
 
-def _no_backup_finding(facts: Cluster, vmid: int, options: RestoreOptions) -> Finding:
-    points, of_guest = restore_points(facts), points_of(facts, options, vmid)
+def _no_backup_finding(cluster: Cluster, vmid: int, options: RestoreOptions) -> Finding:
+    points, of_guest = restore_points(cluster), points_of(cluster, options, vmid)
     cause = f"no backup was found{f' on storage {options.source.backups}' if options.source else ''}"
     if options.archive:
         cause = f"{options.archive} was not found among its backups"
@@ -298,10 +298,10 @@ def _unreadable_finding(
     return BACKUP_UNREADABLE.finding(str(point.vmid), message, fix=fix, arguments=arguments)
 
 
-def _remarks(facts: Cluster, options: RestoreOptions, vmids: Sequence[int]) -> Iterator[Finding]:
-    points = restore_points(facts)
+def _remarks(cluster: Cluster, options: RestoreOptions, vmids: Sequence[int]) -> Iterator[Finding]:
+    points = restore_points(cluster)
     # A node without /etc/pve cannot list its storages, just like a node that is down.
-    able = {node.name for node in facts.responding_nodes if not node.pmxcfs.is_read or node.pmxcfs.value.mounted}
+    able = {node.name for node in cluster.responding_nodes if not node.pmxcfs.is_read or node.pmxcfs.value.mounted}
     for gap in points.gaps if (vmids or options.source) and not options.archive else ():
         if options.source and gap.storage not in ("", options.source.backups):
             continue

@@ -44,22 +44,22 @@ def find_backups(
     named = named_vmids(parse(options.guests)) or set(map(int, _SNAPSHOT_OWNER.findall(options.archive)))
     is_takeover = source is not None and not for_test
     reads = READS | earlier_takeovers.READS if is_takeover else READS
-    facts = read_restore_points(fleet, () if for_test else named, *reads)
+    cluster = read_restore_points(fleet, () if for_test else named, *reads)
     source_guests = reading() if reading else None
     is_unknown = source is not None and source.source not in fleet.other_cluster_names
     problems = (unknown_site_finding(source.source),) if source and is_unknown else ()
-    if source and (unavailable := source_storage_finding(facts, source)):
-        return facts, Choice(remarks=(*problems, unavailable))
-    vmids = selected_vmids(facts, options, source_guests)
+    if source and (unavailable := source_storage_finding(cluster, source)):
+        return cluster, Choice(remarks=(*problems, unavailable))
+    vmids = selected_vmids(cluster, options, source_guests)
     if (options.as_id or options.archive) and len(vmids) != 1:
         option, selected = "--as" if options.as_id else "--archive", count(len(vmids), "guest")
         raise UsageError(f"{option} needs exactly one guest, but {options.guests!r} selects {selected}")
-    kept = earlier_takeovers.backups_to_keep(facts, options) if is_takeover else {}
-    configs = read_archive_configs(fleet, points_to_read(facts, vmids, options, kept))
-    choice = choose_backups(facts, options, vmids, configs, kept)
+    kept = earlier_takeovers.backups_to_keep(cluster, options) if is_takeover else {}
+    configs = read_archive_configs(fleet, points_to_read(cluster, vmids, options, kept))
+    choice = choose_backups(cluster, options, vmids, configs, kept)
     if for_test:
         backups = tuple(mapped_backup(backup, source) if source else backup for backup in choice.backups)
     else:
-        backups = with_sites(fleet, facts, options, choice.backups, source_guests)
-    remarks = (*problems, *choice.remarks, *source_findings(facts, options, vmids, source_guests))
-    return facts, replace(choice, backups=backups, remarks=remarks)
+        backups = with_sites(fleet, cluster, options, choice.backups, source_guests)
+    remarks = (*problems, *choice.remarks, *source_findings(cluster, options, vmids, source_guests))
+    return cluster, replace(choice, backups=backups, remarks=remarks)

@@ -83,12 +83,12 @@ def _parse_before(text: str, *, now: float) -> int:
 
 def restore(fleet: Fleet, options: RestoreOptions) -> RestoreGuests:
     """Return the procedure that restores the selected guests."""
-    facts, choice = find_backups(fleet, options)
+    cluster, choice = find_backups(fleet, options)
     vmids = {backup.vmid for backup in choice.backups}
     if options.as_id in {backup.listed_vmid for backup in choice.backups}:
         raise UsageError(f"--as {options.as_id} is the guest's own VMID", hint="to replace the guest, omit --as")
     listed = {entry.name for entry in fleet.entries}
-    selected = (guest for guest in facts.guests if guest.vmid in vmids)
+    selected = (guest for guest in cluster.guests if guest.vmid in vmids)
     stranded = {guest.vmid: guest.node for guest in selected if guest.owner_down and guest.node in listed}
     key = "".join(filter(str.isdigit, fleet.environment.timestamp()))
     return RestoreGuests(options, choice, key, tuple(sorted(set(stranded.values()))), stranded=tuple(stranded.items()))

@@ -63,7 +63,7 @@ class Decision:
 
 
 def decide_restore(
-    facts: Cluster,
+    cluster: Cluster,
     options: RestoreOptions,
     choice: Choice,
     *,
@@ -75,7 +75,7 @@ def decide_restore(
 
     *stranded* has the node of each guest whose node was offline when the command was started.
     """
-    planner = _Planner(facts, options, key, accepted, choice.kept)
+    planner = _Planner(cluster, options, key, accepted, choice.kept)
     decision = planner.decision
     for finding in choice.unusable:
         planner.add_unusable(finding)
@@ -85,31 +85,31 @@ def decide_restore(
     started = {
         guest.link: guest.held_for.taken for guest in decision.guests if guest.start and guest.link and guest.held_for
     }
-    decision.findings += other_site.start_findings(facts, tuple(started))
-    decision.findings += other_site.newer_data_findings(facts, started)
+    decision.findings += other_site.start_findings(cluster, tuple(started))
+    decision.findings += other_site.newer_data_findings(cluster, started)
     replaced = [guest for guest in decision.guests if guest.vmid == guest.original]
     compared = [
-        guest.vmid for guest in replaced if not (guest.link and _is_superseded(facts, guest.vmid, guest.link.site))
+        guest.vmid for guest in replaced if not (guest.link and _is_superseded(cluster, guest.vmid, guest.link.site))
     ]
-    decision.findings += originals.unsearched_findings(facts, compared)
+    decision.findings += originals.unsearched_findings(cluster, compared)
     decision.findings += standby.start_findings(
-        facts, [guest.vmid for guest in replaced if guest.start and not guest.link]
+        cluster, [guest.vmid for guest in replaced if guest.start and not guest.link]
     )
     decision.taken_over.sort()
-    existing = facts.guests
+    existing = cluster.guests
     to_hold = {guest.vmid for guest in decision.guests if guest.needs_hold}
     decision.findings += planner.placer.overcommit_findings(existing)
     decision.findings += originals.disabled_backup_jobs_findings(
-        facts, [guest for guest in existing if guest.vmid in to_hold]
+        cluster, [guest for guest in existing if guest.vmid in to_hold]
     )
     return decision
 
 
-def _is_superseded(facts: Cluster, vmid: int, site: str) -> bool:
+def _is_superseded(cluster: Cluster, vmid: int, site: str) -> bool:
     """Check whether the guest is held for *site* or was taken over from it. The checks of two sites judge its data."""
-    guest = facts.guests_by_vmid.get(vmid)
-    record = other_site.takeover_of(facts, guest) if guest else None
-    return bool(site) and site in (other_site.site_held_for(facts, vmid), record.source if record else "")
+    guest = cluster.guests_by_vmid.get(vmid)
+    record = other_site.takeover_of(cluster, guest) if guest else None
+    return bool(site) and site in (other_site.site_held_for(cluster, vmid), record.source if record else "")
 
 
 def _parent_dataset(storage: Storage) -> str:
@@ -131,25 +131,25 @@ def lacking_disk_note(disk: ArchiveDisk) -> str:
 
 class _Planner:
     def __init__(
-        self, facts: Cluster, options: RestoreOptions, key: str, accepted: Collection[str], kept: Collection[int]
+        self, cluster: Cluster, options: RestoreOptions, key: str, accepted: Collection[str], kept: Collection[int]
     ) -> None:
-        view, held = facts.replication, held_guests(facts).or_none
+        view, held = cluster.replication, held_guests(cluster).or_none
         hint = suggest(TaskCall("cluster.status"))
-        if why := checks.why_cluster_is_not_ready(facts):
+        if why := checks.why_cluster_is_not_ready(cluster):
             raise Refused(f"cannot restore guests: {why}", hint=hint)
-        if not view.storages.is_read or view.file is None or held is None or not facts.ha_resources.is_read:
+        if not view.storages.is_read or view.file is None or held is None or not cluster.ha_resources.is_read:
             unread = "the storages, replication jobs, HA resources or held guests"
             raise Refused(f"cannot restore guests: {unread} could not be read", hint=suggest(TaskCall("cluster.check")))
-        if options.source and not other_site.takeover_records(facts).is_read:
+        if options.source and not other_site.takeover_records(cluster).is_read:
             unread = f"the records in {takeovers.DIRECTORY} could not be read"
             raise Refused(f"cannot restore guests: {unread}", hint=suggest(TaskCall("cluster.check")))
-        self._facts, self._options, self._key, self._accepted = facts, options, key, accepted
+        self._facts, self._options, self._key, self._accepted = cluster, options, key, accepted
         self._view, self._held, self.storages = view, held, view.storages.value
-        self._guests = facts.guests_by_vmid
-        self.placer = Placer(facts, self.storages, to=options.to, storage=options.storage)
-        self._placer_of_all = Placer(facts, self.storages, to=options.to, storage=options.storage)
+        self._guests = cluster.guests_by_vmid
+        self.placer = Placer(cluster, self.storages, to=options.to, storage=options.storage)
+        self._placer_of_all = Placer(cluster, self.storages, to=options.to, storage=options.storage)
         self._kept, self._named = kept, named_vmids(parse(options.guests))
-        self._takeovers = earlier_takeovers.current_takeovers(facts, options.source) if options.source else {}
+        self._takeovers = earlier_takeovers.current_takeovers(cluster, options.source) if options.source else {}
         self.decision = Decision()
 
     def add_unusable(self, finding: Finding) -> None:
@@ -163,11 +163,11 @@ class _Planner:
 
     def add(self, backup: ChosenBackup, needs: Needs, failed_node: str) -> None:
         """Plan one guest, or record why it is excluded. *failed_node* is the guest's node if that was offline."""
-        facts, vmid = self._facts, self._options.as_id or backup.vmid
+        cluster, vmid = self._facts, self._options.as_id or backup.vmid
         existing, is_copy = self._guests.get(vmid), vmid != backup.vmid
         receipts = (f"restored-{vmid}-{self._key}",)
-        is_restored = existing is not None and checks.has_receipt(facts, node=existing.node, receipts=receipts).met
-        earlier_key = earlier_takeovers.restore_key(facts, backup, existing) if backup.site else ""
+        is_restored = existing is not None and checks.has_receipt(cluster, node=existing.node, receipts=receipts).met
+        earlier_key = earlier_takeovers.restore_key(cluster, backup, existing) if backup.site else ""
         is_restored |= bool(earlier_key)
         should_start = replace(needs, onboot=needs.onboot or backup.should_run)
         if not is_restored and self._is_excluded(backup, vmid, should_start):
@@ -190,7 +190,7 @@ class _Planner:
             )
         if self._blocks(backup, placement.finding):
             return
-        if not is_restored and self._blocks(backup, originals.replica_target_finding(facts, vmid, placement.node)):
+        if not is_restored and self._blocks(backup, originals.replica_target_finding(cluster, vmid, placement.node)):
             return
         if placement.start_problem:
             self.decision.start_problems[vmid] = placement.start_problem
@@ -220,15 +220,15 @@ class _Planner:
         if not (guest.old or guest.volumes or guest.needs_release) and restore_detects_damage(backup.volid):
             guest = replace(guest, skips_verification=True)
         if backup.site:
-            guest = takeover.held_for_site(facts, guest, backup, existing)
+            guest = takeover.held_for_site(cluster, guest, backup, existing)
         if not (is_copy or is_restored or guest.link or hold.KEEP_HA in guest.keep_held):
             guest = replace(guest, owed_start=placement.start_problem)
         if existing and guest.old and guest.old.offline and not guest.link:
             guest = replace(guest, way_back=self._way_back(guest, existing))
-        if not (is_copy or is_restored) and (newer := originals.newer_replica_finding(facts, backup, existing)):
+        if not (is_copy or is_restored) and (newer := originals.newer_replica_finding(cluster, backup, existing)):
             self.decision.findings.append(newer)
         age = max(0, int(self._view.clock) - backup.taken)
-        lost = takeover.data_loss(facts, backup, age) if backup.site else None
+        lost = takeover.data_loss(cluster, backup, age) if backup.site else None
         notes = "; ".join(self._notes(guest, backup, placement))
         self.decision.guests.append(guest)
         self.decision.rows.append(replace(restore_row(guest, backup), copy_age=age, lost=lost, why=notes))
@@ -255,18 +255,18 @@ class _Planner:
 
     def _is_excluded(self, backup: ChosenBackup, vmid: int, needs: Needs) -> bool:
         """Record why the guest is left out, if it is."""
-        facts, options = self._facts, self._options
-        own = takeover.own_instance(facts, backup, self._guests) if backup.site else None
+        cluster, options = self._facts, self._options
+        own = takeover.own_instance(cluster, backup, self._guests) if backup.site else None
         if own and self._needs_nothing(backup, own, needs):
             self._leave_alone(own.vmid, backup.listed_vmid)
             return True
-        collision = takeover.collision_finding(facts, backup, own, options) if backup.site else None
+        collision = takeover.collision_finding(cluster, backup, own, options) if backup.site else None
         is_blocked = any(self._blocks(backup, finding) for finding in (collision, *self._obstacles(backup, vmid)))
         if not backup.site or (own and own.vmid != vmid):
             return is_blocked
         # Report a full storage now, and not only after the mapping was added.
         full = self._placer_of_all.place(backup, home="", start=False).finding
-        if not self._blocks(backup, takeover.mapping_finding(facts, backup, self.storages, options)):
+        if not self._blocks(backup, takeover.mapping_finding(cluster, backup, self.storages, options)):
             return is_blocked
         if full and full.code == TARGET_STORAGE_FULL:
             self.decision.findings.append(full)
@@ -431,13 +431,13 @@ class _Planner:
             yield "the HA state becomes started"
 
 
-def starts_after_node_failure(facts: Cluster, guest: Guest, ha_state: str) -> bool:
+def starts_after_node_failure(cluster: Cluster, guest: Guest, ha_state: str) -> bool:
     """Return whether a restore without ``--start`` would start the guest if its node failed now."""
     if ha_state not in ("", "ignored") or guest.conf is None:
         return _starts_at_boot(guest, ha_state, onboot=False)
     needs = needs_from_config(guest.vmid, guest.type, guest.conf, {})
-    was_running = forecast_states(facts, guest.node).get(guest.vmid)
-    is_held = guest.vmid in held_guests(facts).or_else(())
+    was_running = forecast_states(cluster, guest.node).get(guest.vmid)
+    is_held = guest.vmid in held_guests(cluster).or_else(())
     return not needs.template and is_wanted_running(DEFAULT_START, needs, was_running, may_be_held=is_held)
 
 

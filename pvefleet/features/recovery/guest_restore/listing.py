@@ -45,28 +45,28 @@ _SET_PASSWORD = (
 )
 
 
-def points_to_identify(facts: Cluster, selector: Selector) -> list[RestorePoint]:
+def points_to_identify(cluster: Cluster, selector: Selector) -> list[RestorePoint]:
     """Return the newest readable backup of each deleted guest whose name *selector* or the report needs."""
-    deleted = _deleted_guests(facts)
+    deleted = _deleted_guests(cluster)
     if not selector.has_term(TermKind.NAME, TermKind.PATTERN, TermKind.TAG):
-        deleted = {vmid: deleted[vmid] for vmid in _select(facts, selector, {}).vmids if vmid in deleted}
+        deleted = {vmid: deleted[vmid] for vmid in _select(cluster, selector, {}).vmids if vmid in deleted}
     readable = (next((point for point in points if not point.lacks_key), None) for points in deleted.values())
     return [point for point in readable if point]
 
 
 def backup_list(
-    facts: Cluster, selector: Selector, configs: Mapping[int, ArchiveConfig], on: Sequence[str] = ()
+    cluster: Cluster, selector: Selector, configs: Mapping[int, ArchiveConfig], on: Sequence[str] = ()
 ) -> GuestBackupsReport:
     """Return the report of ``guest.backups``.
 
     Args:
-        facts: must hold GUEST_CONFIGS and RESTORE_POINTS, and also GUESTS if the selector uses the run state.
+        cluster: must hold GUEST_CONFIGS and RESTORE_POINTS, and also GUESTS if the selector uses the run state.
         configs: the configurations that were read from the backups of deleted guests, by VMID.
         on: list only the backups that one of these nodes can read.
     """
-    found, inventory = restore_points(facts), facts.guest_inventory
-    selection, existing = _select(facts, selector, configs), {guest.vmid: guest for guest in inventory.guests}
-    now = int(datetime.fromisoformat(facts.taken_at).timestamp())
+    found, inventory = restore_points(cluster), cluster.guest_inventory
+    selection, existing = _select(cluster, selector, configs), {guest.vmid: guest for guest in inventory.guests}
+    now = int(datetime.fromisoformat(cluster.taken_at).timestamp())
     guests, shown = [], []
     for vmid in selection.vmids:
         everywhere = found.by_vmid.get(vmid, ())
@@ -80,24 +80,24 @@ def backup_list(
             guests.append(GuestBackups(vmid, backups[0].type, name, "", True if inventory.known else None, backups))
     gaps = [gap for gap in found.gaps if gap.is_not_saved] or found.gaps
     findings = (
-        *reading_findings(facts, facts.membership),
-        *uncertain_match_findings(facts, selection),
-        *(_gap_finding(facts, gap) for gap in gaps if facts.responding_nodes),
+        *reading_findings(cluster, cluster.membership),
+        *uncertain_match_findings(cluster, selection),
+        *(_gap_finding(cluster, gap) for gap in gaps if cluster.responding_nodes),
         *_key_findings([point for points in shown for point in points]),
         *_corrupt_findings([points[0] for points in shown if points]),
-        *_omission_findings(facts, found, selection),
+        *_omission_findings(cluster, found, selection),
     )
     return GuestBackupsReport(
-        **common_fields(facts, findings, unparsable=has_unparsable_output(facts)),
+        **common_fields(cluster, findings, unparsable=has_unparsable_output(cluster)),
         selector=selector.text,
         complete=not found.gaps,
         guests=tuple(guests),
     )
 
 
-def _deleted_guests(facts: Cluster) -> dict[int, tuple[RestorePoint, ...]]:
-    existing = {guest.vmid for guest in facts.guests}
-    return {vmid: points for vmid, points in restore_points(facts).by_vmid.items() if vmid not in existing}
+def _deleted_guests(cluster: Cluster) -> dict[int, tuple[RestorePoint, ...]]:
+    existing = {guest.vmid for guest in cluster.guests}
+    return {vmid: points for vmid, points in restore_points(cluster).by_vmid.items() if vmid not in existing}
 
 
 def _deleted_name(points: Sequence[RestorePoint], config: ArchiveConfig | None) -> str | None:
@@ -107,20 +107,20 @@ def _deleted_name(points: Sequence[RestorePoint], config: ArchiveConfig | None) 
     return next(filter(_GUEST_NAME.fullmatch, notes), None)
 
 
-def _select(facts: Cluster, selector: Selector, configs: Mapping[int, ArchiveConfig]) -> Selection:
+def _select(cluster: Cluster, selector: Selector, configs: Mapping[int, ArchiveConfig]) -> Selection:
     """Select among the existing and the deleted guests. A deleted guest is stopped, and has no node and no pool."""
-    inventory, candidates = facts.guest_inventory, []
-    for vmid, points in _deleted_guests(facts).items():
+    inventory, candidates = cluster.guest_inventory, []
+    for vmid, points in _deleted_guests(cluster).items():
         config = configs.get(vmid)
         tags = frozenset(tags_of(config.conf)) if config else None
         candidates.append(Candidate(vmid, _deleted_name(points, config), "", False, tags, ""))
     if not (inventory.known or inventory.guests or candidates):
         return Selection((), ())  # The findings explain why nothing was read.
-    scope = selector_scope(facts, inventory)
+    scope = selector_scope(cluster, inventory)
     try:
         return select(selector, replace(scope, guests=(*scope.guests, *candidates)))
     except SelectorError as error:
-        if gaps := restore_points(facts).gaps:
+        if gaps := restore_points(cluster).gaps:
             hint = f"a deleted guest may be missing from the list, because {gaps[0].reason}"
             raise SelectorError(error.message, hint=hint) from None
         raise
@@ -144,10 +144,10 @@ def _listed_backup(point: RestorePoint, now: int) -> ListedBackup:
     )
 
 
-def _gap_finding(facts: Cluster, gap: ListingGap) -> Finding:
+def _gap_finding(cluster: Cluster, gap: ListingGap) -> Finding:
     if gap.is_not_saved:
         return SOURCE_NOT_RECORDED.finding("file", "the saved file does not list the backups", ["restore-points"])
-    is_reachable = any(node.name == gap.node for node in facts.responding_nodes)
+    is_reachable = any(node.name == gap.node for node in cluster.responding_nodes)
     fix = _SET_PASSWORD if gap.lacks_password else () if is_reachable else _REACH_NODE
     return BACKUPS_UNLISTED.finding(gap.storage or gap.node, gap.reason, fix=fix, node=gap.node, storage=gap.storage)
 
@@ -178,11 +178,11 @@ def _corrupt_findings(newest: Sequence[RestorePoint]) -> Iterator[Finding]:
         yield NEWEST_BACKUP_CORRUPT.finding(named(vmids, "guest"), message, guests=selector_for(vmids))
 
 
-def _omission_findings(facts: Cluster, found: RestorePoints, selection: Selection) -> Iterator[Finding]:
+def _omission_findings(cluster: Cluster, found: RestorePoints, selection: Selection) -> Iterator[Finding]:
     for storage in found.disabled:
         message = f"backup storage {storage} is disabled and was not listed"
-        yield BACKUPS_OMITTED.finding(storage, message, node=facts.responding_nodes[0].name)
-    unselected = ({guest.vmid for guest in facts.guests} | found.by_vmid.keys()) - set(selection.vmids)
+        yield BACKUPS_OMITTED.finding(storage, message, node=cluster.responding_nodes[0].name)
+    unselected = ({guest.vmid for guest in cluster.guests} | found.by_vmid.keys()) - set(selection.vmids)
     if renamed := [(node, volid) for node, vmid, volid in found.undated if vmid not in unselected]:
         message = f"the list omits {count(len(renamed), 'renamed archive')}"
         evidence = [listed([f"{volid} on {node}" for node, volid in renamed])]

@@ -26,11 +26,11 @@ def list_backups(fleet: Fleet, text: str) -> GuestBackupsReport:
     A recording has no archives, so a replay takes the names of deleted guests from the notes of their backups.
     """
     selector = parse(text)
-    facts = read_restore_points(fleet, named_vmids(selector), GUEST_CONFIGS, *sections_for(selector))
+    cluster = read_restore_points(fleet, named_vmids(selector), GUEST_CONFIGS, *sections_for(selector))
     is_live = fleet.replay is None and fleet.offline is None
-    read = read_archive_configs(fleet, points_to_identify(facts, selector) if is_live else ())
+    read = read_archive_configs(fleet, points_to_identify(cluster, selector) if is_live else ())
     configs = {point.vmid: config.value for point, config in read.items() if config.or_none}
-    return backup_list(facts, selector, configs, fleet.selected_node_names)
+    return backup_list(cluster, selector, configs, fleet.selected_node_names)
 
 
 def read_restore_points(fleet: Fleet, vmids: Collection[int], *sections: Section) -> Cluster:
@@ -40,5 +40,5 @@ def read_restore_points(fleet: Fleet, vmids: Collection[int], *sections: Section
         return fleet.facts(*sections)
     if 0 < len(vmids) <= _MAX_FILTERS:
         return fleet.facts(*sections, server_snapshots_of(vmids))
-    facts = fleet.facts(*sections, SERVERS_LISTED_ONCE)
-    return fleet.facts(*sections) if has_unlisted_server(facts) else facts
+    cluster = fleet.facts(*sections, SERVERS_LISTED_ONCE)
+    return fleet.facts(*sections) if has_unlisted_server(cluster) else cluster

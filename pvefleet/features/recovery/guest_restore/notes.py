@@ -58,22 +58,22 @@ class _Progress:
     def is_restored(self) -> bool:
         return self.acted("restore") and not (self.failed("restore") or self.awaits_release)
 
-    def has_damaged_backup(self, facts: Cluster) -> bool:
+    def has_damaged_backup(self, cluster: Cluster) -> bool:
         unreadable = self.failed("verify") or (self.guest.skips_verification and self.failed("restore"))
-        return unreadable and has_damaged_archive(facts, self.guest)
+        return unreadable and has_damaged_archive(cluster, self.guest)
 
 
 def restore_advice(
     outcome: Outcome[Premise], backups: Mapping[int, ChosenBackup], options: RestoreOptions, key: str
 ) -> Iterator[NextStep]:
     """Yield the advice of ``guest.restore``."""
-    guests, facts = (
+    guests, cluster = (
         outcome.premise.guests,
         outcome.observe(frozenset({TASKS, GUEST_CONFIGS})) if outcome.observe else None,
     )
     lanes = [_Progress(guest, outcome) for guest in guests]
-    if facts:
-        yield from leftover_notes(facts, guests, key)
+    if cluster:
+        yield from leftover_notes(cluster, guests, key)
     if outcome.undone:
         text = "guests that were already restored are kept; check them, and their holds"
         yield pvefleet_step(text, TaskCall("cluster.status"))
@@ -85,9 +85,9 @@ def restore_advice(
         yield from next_steps([lane.guest for lane in lanes if lane.is_restored], backups)
     if outcome.incomplete:
         yield from held_notes([lane.guest.vmid for lane in lanes if lane.awaits_release])
-    if not (facts and outcome.failed):
+    if not (cluster and outcome.failed):
         return
-    damaged = [lane.guest for lane in lanes if lane.has_damaged_backup(facts)]
+    damaged = [lane.guest for lane in lanes if lane.has_damaged_backup(cluster)]
     yield from (suggest(command_for_damaged_backup(backups[guest.original], options)) for guest in damaged)
     if outcome.incomplete and any(lane.failed("restore") and lane.guest not in damaged for lane in lanes):
         # The guest is held, and may have no configuration or an incomplete one. Only this run can replace that.
@@ -191,9 +191,9 @@ def _attach_notes(guest: RestoredGuest, backup: ChosenBackup) -> Iterator[NextSt
         yield from steps
 
 
-def leftover_notes(facts: Cluster, guests: Sequence[RestoredGuest], key: str) -> Iterator[NextStep]:
-    """Yield a note for each volume that a failed restore has left. *facts* must hold TASKS and GUEST_CONFIGS."""
-    read = {node.name for node in facts.responding_nodes if node[TASKS].is_read}
+def leftover_notes(cluster: Cluster, guests: Sequence[RestoredGuest], key: str) -> Iterator[NextStep]:
+    """Yield a note for each volume that a failed restore has left. The facts must hold TASKS and GUEST_CONFIGS."""
+    read = {node.name for node in cluster.responding_nodes if node[TASKS].is_read}
     if unread := sorted({guest.node for guest in guests} - read):
         yield native_step(
             f"the tasks on {listed(unread)} could not be read, so it is unknown whether a failed restore "
@@ -202,12 +202,12 @@ def leftover_notes(facts: Cluster, guests: Sequence[RestoredGuest], key: str) ->
             node=unread[0],
         )
     for guest in guests:
-        record = task_on(facts, node=guest.node, task=f"{LEFTOVERS}-{guest.vmid}-{key}")
+        record = task_on(cluster, node=guest.node, task=f"{LEFTOVERS}-{guest.vmid}-{key}")
         for volume in dict.fromkeys(filter(None, record.last_line.split(",") if record else ())):
-            yield leftover_step(facts, guest, volume)
+            yield leftover_step(cluster, guest, volume)
 
 
-def leftover_step(facts: Cluster, guest: RestoredGuest, volume: str) -> NextStep:
+def leftover_step(cluster: Cluster, guest: RestoredGuest, volume: str) -> NextStep:
     """Return the step that lists, inspects or deletes what a failed restore has left."""
     restore = f"a failed restore of {guest.label} on {guest.node}"
     if volume.endswith(":"):
@@ -215,7 +215,7 @@ def leftover_step(facts: Cluster, guest: RestoredGuest, volume: str) -> NextStep
         return native_step(f"{restore} may have left incomplete volumes; list them", command, node=guest.node)
     is_dataset = any(parent and volume.startswith(f"{parent}/") for _, parent in guest.targets)
     argv = ("zfs", "destroy", "-r", volume) if is_dataset else ("pvesm", "free", volume)
-    proof = volume_is_unreferenced(facts, node=guest.node, volume=volume)
+    proof = volume_is_unreferenced(cluster, node=guest.node, volume=volume)
     deletion = Deletion(guest.node, shlex.join(argv), search_command(volume), proof)
     return deletion.step("delete it", situation=f"{restore} has left the volume {volume}, which may be incomplete")
 
@@ -232,13 +232,13 @@ def command_to_start_held(vmids: Sequence[int], options: RestoreOptions) -> Task
     return TaskCall("guest.start", _selector(vmids)).stating_off(options.off)
 
 
-def describe_taken_over(decision: Decision, facts: Cluster) -> str:
+def describe_taken_over(decision: Decision, cluster: Cluster) -> str:
     """Return the guests that an earlier takeover has restored, and what the operator can still do with them."""
     parts = [format_vmids(decision.taken_over)]
     if decision.kept:
         kept = format_vmids(sorted(decision.kept))
         parts.append(f"to replace the backup that you chose for {kept}, pass --archive or --before")
-    if stopped := [vmid for vmid in decision.taken_over if site_held_for(facts, vmid)]:
+    if stopped := [vmid for vmid in decision.taken_over if site_held_for(cluster, vmid)]:
         parts.append(f"held until you run {PROGRAM} guest.start {_selector(stopped)}")
     return "; ".join(parts)
 

@@ -103,13 +103,13 @@ _FAILOVER_FIX = (
 
 
 @cached_per_facts
-def zfs_volumes(facts: Cluster) -> Mapping[int, list[tuple[str, str]]]:
+def zfs_volumes(cluster: Cluster) -> Mapping[int, list[tuple[str, str]]]:
     """Return the node and dataset of each guest volume on the cluster's ZFS storages, by the VMID in its name."""
-    storages = facts.storages.value
+    storages = cluster.storages.value
     parents = {storage.get("pool") for storage in storages.values() if is_local_zfs(storage)}
     found: dict[int, list[tuple[str, str]]] = defaultdict(list)
-    for node in facts.deciding_nodes:
-        pool = pool_of(facts, node.name)
+    for node in cluster.deciding_nodes:
+        pool = pool_of(cluster, node.name)
         for dataset in pool.datasets if pool else ():
             parent, _, name = dataset.rpartition("/")
             if parent in parents and (match := _VOLUME_NAME.fullmatch(name)):
@@ -118,11 +118,11 @@ def zfs_volumes(facts: Cluster) -> Mapping[int, list[tuple[str, str]]]:
 
 
 @cached_per_facts
-def _borrowed_volumes(facts: Cluster) -> frozenset[str]:
+def _borrowed_volumes(cluster: Cluster) -> frozenset[str]:
     """Return the names of the volumes that a guest with another VMID uses, such as the base of a linked clone."""
     return frozenset(
         match[0]
-        for guest in facts.guests
+        for guest in cluster.guests
         for key, value in (guest.conf.options if guest.conf else ())
         if is_volume(key)
         for match in _VOLUME_NAME.finditer(first_volume(value))
@@ -131,7 +131,7 @@ def _borrowed_volumes(facts: Cluster) -> frozenset[str]:
 
 
 def volumes_to_rename(
-    facts: Cluster, backup: ChosenBackup, *, target: str, key: str, storages: Mapping[str, Storage]
+    cluster: Cluster, backup: ChosenBackup, *, target: str, key: str, storages: Mapping[str, Storage]
 ) -> tuple[OldVolume, ...]:
     """Return the guest's ZFS volumes on all nodes, which replication of the restored guest would delete as stale.
 
@@ -143,34 +143,36 @@ def volumes_to_rename(
         if disk.content in (DiskContent.DROPPED, DiskContent.REFERENCED) and disk.storage in storages
     }
     return tuple(
-        OldVolume(node, dataset, _free_name(facts, node, dataset, key), _reservation(facts, node, dataset))
-        for node, dataset in zfs_volumes(facts).get(backup.vmid, ())
-        if dataset.rpartition("/")[2] not in _borrowed_volumes(facts)
+        OldVolume(node, dataset, _free_name(cluster, node, dataset, key), _reservation(cluster, node, dataset))
+        for node, dataset in zfs_volumes(cluster).get(backup.vmid, ())
+        if dataset.rpartition("/")[2] not in _borrowed_volumes(cluster)
         and not (node == target and dataset in dropped)
-        and node not in checks.nodes_without_pmxcfs(facts)
+        and node not in checks.nodes_without_pmxcfs(cluster)
     )
 
 
-def _reservation(facts: Cluster, node: str, dataset: str) -> int:
-    pool = pool_of(facts, node)
+def _reservation(cluster: Cluster, node: str, dataset: str) -> int:
+    pool = pool_of(cluster, node)
     return pool.datasets[dataset].reservation if pool else 0
 
 
-def may_keep_old_volumes(facts: Cluster, backup: ChosenBackup, node: str) -> bool:
+def may_keep_old_volumes(cluster: Cluster, backup: ChosenBackup, node: str) -> bool:
     """Return whether *node* may have old volumes of the guest that the restore cannot rename."""
-    is_member = any(member.name == node for member in facts.deciding_nodes)
-    is_unread = not is_member or pool_of(facts, node) is None or node in checks.nodes_without_pmxcfs(facts)
-    return is_unread or pool_hiding_volumes(facts, backup, node) is not None
+    is_member = any(member.name == node for member in cluster.deciding_nodes)
+    is_unread = not is_member or pool_of(cluster, node) is None or node in checks.nodes_without_pmxcfs(cluster)
+    return is_unread or pool_hiding_volumes(cluster, backup, node) is not None
 
 
-def pool_hiding_volumes(facts: Cluster, backup: ChosenBackup, node: str) -> UnavailablePool | None:
+def pool_hiding_volumes(cluster: Cluster, backup: ChosenBackup, node: str) -> UnavailablePool | None:
     """Return the unavailable pool in which *node* may have old volumes of the guest, which cannot be renamed."""
-    configs = (facts.replication.configs.get(backup.vmid), backup.config.conf)
-    return next(filter(None, (unavailable_for_guest(facts, node, backup.vmid, conf) for conf in configs if conf)), None)
+    configs = (cluster.replication.configs.get(backup.vmid), backup.config.conf)
+    return next(
+        filter(None, (unavailable_for_guest(cluster, node, backup.vmid, conf) for conf in configs if conf)), None
+    )
 
 
-def _free_name(facts: Cluster, node: str, dataset: str, key: str) -> str:
-    (parent, _, name), pool = dataset.rpartition("/"), pool_of(facts, node)
+def _free_name(cluster: Cluster, node: str, dataset: str, key: str) -> str:
+    (parent, _, name), pool = dataset.rpartition("/"), pool_of(cluster, node)
     names = (f"{parent}/old-{key}{f'.{number}' if number > 1 else ''}-{name}" for number in count(1))
     return next(name for name in names if pool is None or name not in pool.datasets)
 
@@ -204,9 +206,9 @@ def has_same_devices(backup: ChosenBackup, guest: Guest | None) -> bool:
     return guest is not None and guest.conf is not None and devices <= set(guest.conf.options)
 
 
-def disabled_backup_jobs_findings(facts: Cluster, held: Sequence[Guest]) -> Iterator[Finding]:
+def disabled_backup_jobs_findings(cluster: Cluster, held: Sequence[Guest]) -> Iterator[Finding]:
     """Yield a finding for each backup job that holding these guests disables for all its other guests too."""
-    lists = (node[BACKUP_JOBS].or_none for node in facts.deciding_nodes)
+    lists = (node[BACKUP_JOBS].or_none for node in cluster.deciding_nodes)
     for job in next((jobs for jobs in lists if jobs is not None), ()):
         if job.pool:
             included = [guest.vmid for guest in held if guest.pool == job.pool]
@@ -223,34 +225,34 @@ def disabled_backup_jobs_findings(facts: Cluster, held: Sequence[Guest]) -> Iter
             yield BACKUP_JOB_PAUSED.finding(job.id, message)
 
 
-def use_of_vmid(facts: Cluster, vmid: int) -> str:
+def use_of_vmid(cluster: Cluster, vmid: int) -> str:
     """Return a clause that says what uses a VMID; empty if nothing is known to.
 
-    *facts* must hold GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS and HELD_GUESTS.
+    The facts must hold GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS and HELD_GUESTS.
     """
-    if owner := confirmed_owners(facts).or_else({}).get(vmid):
+    if owner := confirmed_owners(cluster).or_else({}).get(vmid):
         return f"guest {vmid} exists on {owner}"
-    if not (stopped := checks.runs_nowhere(facts, vmid=vmid)).met:
+    if not (stopped := checks.runs_nowhere(cluster, vmid=vmid)).met:
         return stopped.why
-    for node, dataset in zfs_volumes(facts).get(vmid, ()):
+    for node, dataset in zfs_volumes(cluster).get(vmid, ()):
         return f"the volume {dataset} exists on {node}"
-    if vmid in ha_states(facts):
+    if vmid in ha_states(cluster):
         return f"an HA resource with the VMID {vmid} exists"
-    if jobs := [job.id for job in facts.replication.jobs_of(vmid)]:
+    if jobs := [job.id for job in cluster.replication.jobs_of(vmid)]:
         return f"replication job {jobs[0]} exists"
-    return f"guest {vmid} is held after an unfinished restore" if vmid in held_guests(facts).or_else(()) else ""
+    return f"guest {vmid} is held after an unfinished restore" if vmid in held_guests(cluster).or_else(()) else ""
 
 
 @cached_per_facts
-def ha_states(facts: Cluster) -> Mapping[int, str]:
+def ha_states(cluster: Cluster) -> Mapping[int, str]:
     """Return the requested state of each HA resource, by VMID."""
-    resources = facts.ha_resources.or_else(())
+    resources = cluster.ha_resources.or_else(())
     return {resource.vmid: resource.state or "started" for resource in resources if resource.vmid is not None}
 
 
-def running_finding(facts: Cluster, vmid: int, guest: Guest | None) -> Finding | None:
+def running_finding(cluster: Cluster, vmid: int, guest: Guest | None) -> Finding | None:
     """Return a finding if the original may be running, or a task may be working on it."""
-    obstacle = _why_original_may_run(facts, vmid, guest)
+    obstacle = _why_original_may_run(cluster, vmid, guest)
     if obstacle is None:
         return None
     cause, fix = obstacle
@@ -258,9 +260,9 @@ def running_finding(facts: Cluster, vmid: int, guest: Guest | None) -> Finding |
     return ORIGINAL_MAY_RUN.finding(str(vmid), message, fix=fix, node=guest.node if guest else "")
 
 
-def _why_original_may_run(facts: Cluster, vmid: int, guest: Guest | None) -> tuple[str, Fix] | None:
+def _why_original_may_run(cluster: Cluster, vmid: int, guest: Guest | None) -> tuple[str, Fix] | None:
     """Return the cause and its fix, or None if the original is known to be stopped and idle."""
-    stopped = checks.runs_nowhere(facts, vmid=vmid)
+    stopped = checks.runs_nowhere(cluster, vmid=vmid)
     if stopped.final:
         return stopped.why, ()
     if not stopped.met:
@@ -268,10 +270,10 @@ def _why_original_may_run(facts: Cluster, vmid: int, guest: Guest | None) -> tup
     if guest is None:
         return None
     if guest.owner_down:
-        return _why_dead_owner_may_run(facts, guest.node)
-    if all(node.name != guest.node for node in facts.deciding_nodes):
+        return _why_dead_owner_may_run(cluster, guest.node)
+    if all(node.name != guest.node for node in cluster.deciding_nodes):
         return f"its node {guest.node} is running, but is not quorate or could not be read", _NODE_UNREAD_FIX
-    if guest.node in checks.nodes_without_pmxcfs(facts):
+    if guest.node in checks.nodes_without_pmxcfs(cluster):
         return f"/etc/pve could not be read on its node {guest.node}", _PMXCFS_FIX
     if guest.has_running_task.is_unknown:
         return f"the tasks on {guest.node} could not be read", _TASK_FIX
@@ -280,24 +282,24 @@ def _why_original_may_run(facts: Cluster, vmid: int, guest: Guest | None) -> tup
     return None
 
 
-def _why_dead_owner_may_run(facts: Cluster, owner: str) -> tuple[str, Fix] | None:
+def _why_dead_owner_may_run(cluster: Cluster, owner: str) -> tuple[str, Fix] | None:
     """Return why the offline *owner* is not confirmed to be down, with the fix; None if it is confirmed."""
-    down = are_confirmed_down(facts, names=(owner,))
+    down = are_confirmed_down(cluster, names=(owner,))
     if down.met:
         return None
     # Neither --off nor node.evidence accepts a node that hosts.toml does not list.
-    is_known = facts.find_node(owner) is not None or any(peer.name == owner for peer in facts.membership.peers)
+    is_known = cluster.find_node(owner) is not None or any(peer.name == owner for peer in cluster.membership.peers)
     return down.why, _NODE_DOWN_FIX if is_known else _FORMER_NODE_FIX
 
 
-def surviving_disks_finding(facts: Cluster, guest: Guest, storages: Mapping[str, Storage]) -> Finding | None:
-    """Return a finding if any disk of a held guest exists, or may exist. *facts* must hold HELD_VOLUMES."""
-    if guest.conf and (unavailable := unavailable_for_guest(facts, guest.node, guest.vmid)):
+def surviving_disks_finding(cluster: Cluster, guest: Guest, storages: Mapping[str, Storage]) -> Finding | None:
+    """Return a finding if any disk of a held guest exists, or may exist. The facts must hold HELD_VOLUMES."""
+    if guest.conf and (unavailable := unavailable_for_guest(cluster, guest.node, guest.vmid)):
         message = f"guest {guest.vmid} is held, and may have disks that are newer than the backup: {unavailable.why}"
         fix = (manual_step("restore the guest without --held", condition=POOL_IS_LOST), *unavailable.fix)
         return HELD_GUEST_HAS_DISKS.finding(str(guest.vmid), message, fix=fix)
     volumes = [volume for volume in disk_volumes(guest.conf) if not volume.startswith("/")] if guest.conf else []
-    states = {volume: _has_survived(facts, guest, volume, storages) for volume in volumes}
+    states = {volume: _has_survived(cluster, guest, volume, storages) for volume in volumes}
     if guest.conf and all(state is False for state in states.values()):
         return None
     labels = {True: "exists", False: "is missing", None: "may exist: its storage could not be listed"}
@@ -307,16 +309,16 @@ def surviving_disks_finding(facts: Cluster, guest: Guest, storages: Mapping[str,
     return HELD_GUEST_HAS_DISKS.finding(str(guest.vmid), message, evidence, node=guest.node)
 
 
-def unexplained_data_finding(facts: Cluster, backup: ChosenBackup) -> Finding | None:
+def unexplained_data_finding(cluster: Cluster, backup: ChosenBackup) -> Finding | None:
     """Return a finding if the guest has volumes that its configuration lacks, and that may be newer than the backup."""
-    comparison = compare_with_config(facts)
+    comparison = compare_with_config(cluster)
     volumes = comparison.volumes.get(backup.vmid, ())
     if all(volume.is_unchanged_replica and volume.replicated_at <= backup.taken for volume in volumes):
         return None
-    guest = facts.guests_by_vmid.get(backup.vmid)
-    if guest and not awaits_verification(facts, guest.vmid) and not missing_disks(facts, guest, volumes):
+    guest = cluster.guests_by_vmid.get(backup.vmid)
+    if guest and not awaits_verification(cluster, guest.vmid) and not missing_disks(cluster, guest, volumes):
         return None  # The operator resets a complete guest, and the restore keeps all its volumes.
-    if (cause := data_finding(facts, comparison, backup.vmid)) is None:
+    if (cause := data_finding(cluster, comparison, backup.vmid)) is None:
         return None
     message = f"guest {backup.vmid} has disks that no configuration refers to, and that may be newer than the backup"
     return UNEXPLAINED_DISKS.finding(
@@ -324,21 +326,21 @@ def unexplained_data_finding(facts: Cluster, backup: ChosenBackup) -> Finding | 
     )
 
 
-def unsearched_findings(facts: Cluster, vmids: Sequence[int]) -> Iterator[Finding]:
+def unsearched_findings(cluster: Cluster, vmids: Sequence[int]) -> Iterator[Finding]:
     """Yield the storages that could not be searched, if the configuration of one of these guests may be outdated."""
-    guests = facts.guests_by_vmid
-    if any(is_from_rebuild(facts, vmid) if vmid in guests else recent_rebuild(facts) for vmid in vmids):
+    guests = cluster.guests_by_vmid
+    if any(is_from_rebuild(cluster, vmid) if vmid in guests else recent_rebuild(cluster) for vmid in vmids):
         # An unreachable member has a finding of its own.
-        doubts = compare_with_config(facts).doubts
-        yield from doubt_findings(doubt for doubt in doubts if facts.responding_node(doubt.node))
+        doubts = compare_with_config(cluster).doubts
+        yield from doubt_findings(doubt for doubt in doubts if cluster.responding_node(doubt.node))
 
 
-def _has_survived(facts: Cluster, guest: Guest, volume: str, storages: Mapping[str, Storage]) -> bool | None:
+def _has_survived(cluster: Cluster, guest: Guest, volume: str, storages: Mapping[str, Storage]) -> bool | None:
     """Return whether a volume exists on the guest's node; None if that is unknown."""
-    name, pool = volume.partition(":")[0], pool_of(facts, guest.node)
+    name, pool = volume.partition(":")[0], pool_of(cluster, guest.node)
     if name in storages and is_local_zfs(storages[name]) and pool is not None:
         return dataset_of(volume, storages) in pool.datasets
-    visible = next((node[HELD_VOLUMES].or_none for node in facts.responding_nodes if node.name == guest.node), None)
+    visible = next((node[HELD_VOLUMES].or_none for node in cluster.responding_nodes if node.name == guest.node), None)
     return volume in visible.by_storage[name] if visible and name in visible.by_storage else None
 
 
@@ -385,15 +387,15 @@ def _identities(conf: GuestConf) -> Iterator[tuple[str, frozenset[str]]]:
     yield "name", frozenset(filter(None, [conf.get("name") or conf.get("hostname")]))
 
 
-def replica_target_finding(facts: Cluster, vmid: int, node: str) -> Finding | None:
+def replica_target_finding(cluster: Cluster, vmid: int, node: str) -> Finding | None:
     """Return a finding if another tool replicates to a volume of the VMID on the target *node*.
 
     The sender's snapshots are also on the disks that it sends, and on their replicas of Proxmox VE.
     """
-    pool = pool_of(facts, node)
-    if pool is None or confirmed_owners(facts).or_else({}).get(vmid) == node:
+    pool = pool_of(cluster, node)
+    if pool is None or confirmed_owners(cluster).or_else({}).get(vmid) == node:
         return None
-    for dataset in (dataset for name, dataset in zfs_volumes(facts).get(vmid, ()) if name == node):
+    for dataset in (dataset for name, dataset in zfs_volumes(cluster).get(vmid, ()) if name == node):
         names = [snapshot.name for snapshot in pool.snapshots.get(dataset, ())]
         sent = [name for name in names if tool_of_snapshot(name) in SENDERS]
         if sent and not latest_common_snapshot([set(names)]):
@@ -404,11 +406,11 @@ def replica_target_finding(facts: Cluster, vmid: int, node: str) -> Finding | No
     return None
 
 
-def newer_replica_finding(facts: Cluster, backup: ChosenBackup, guest: Guest | None) -> Finding | None:
+def newer_replica_finding(cluster: Cluster, backup: ChosenBackup, guest: Guest | None) -> Finding | None:
     """Return a finding if another node has newer data of the guest than the backup: a replica, or shared disks."""
-    synced, node = _newest_replica(facts, backup.vmid, owner=guest.node if guest else "")
+    synced, node = _newest_replica(cluster, backup.vmid, owner=guest.node if guest else "")
     if synced <= backup.taken:
-        return _shared_disks_finding(facts, backup, guest) if guest and guest.owner_down else None
+        return _shared_disks_finding(cluster, backup, guest) if guest and guest.owner_down else None
     subject = str(backup.vmid)
     message = f"the replica of guest {backup.vmid} on {node} is {span(synced - backup.taken)} newer than the backup"
     if guest is None:
@@ -417,11 +419,11 @@ def newer_replica_finding(facts: Cluster, backup: ChosenBackup, guest: Guest | N
     return REPLICA_IS_NEWER.finding(subject, message, fix=fix, node=node, lost=guest.node)
 
 
-def _newest_replica(facts: Cluster, vmid: int, *, owner: str) -> tuple[int, str]:
+def _newest_replica(cluster: Cluster, vmid: int, *, owner: str) -> tuple[int, str]:
     """Return the time and the node of the guest's newest replica outside its *owner*; the time is 0 without any."""
     snapshots: dict[str, list[set[str]]] = defaultdict(list)
-    for node, dataset in zfs_volumes(facts).get(vmid, ()):
-        pool = pool_of(facts, node)
+    for node, dataset in zfs_volumes(cluster).get(vmid, ()):
+        pool = pool_of(cluster, node)
         if node != owner and pool and pool.snapshots.get(dataset):
             snapshots[node].append({snapshot.name for snapshot in pool.snapshots[dataset]})
     newest = (0, "")
@@ -431,14 +433,14 @@ def _newest_replica(facts: Cluster, vmid: int, *, owner: str) -> tuple[int, str]
     return newest
 
 
-def _shared_disks_finding(facts: Cluster, backup: ChosenBackup, guest: Guest) -> Finding | None:
+def _shared_disks_finding(cluster: Cluster, backup: ChosenBackup, guest: Guest) -> Finding | None:
     """Return a finding if a failover could start the guest of a dead node from its disks on shared storage."""
-    storages = facts.storages_for_change.or_none
+    storages = cluster.storages_for_change.or_none
     if guest.conf is None or storages is None:
         return None
     needs = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
     if not needs.shared_disks or needs.disks or needs.node_bound:
         return None
-    age = span(max(0.0, cluster_time(facts) - backup.taken))
+    age = span(max(0.0, cluster_time(cluster) - backup.taken))
     message = f"guest {guest.vmid} is on shared storage: a failover loses no data, but the backup is {age} old"
     return REPLICA_IS_NEWER.finding(str(guest.vmid), message, fix=_FAILOVER_FIX, lost=guest.node)

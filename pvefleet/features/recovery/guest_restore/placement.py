@@ -69,15 +69,15 @@ class Placer:
     *facts* must hold ROOM. *to* and *storage* are the values of ``--to`` and ``--storage``.
     """
 
-    def __init__(self, facts: Cluster, storages: Mapping[str, Storage], *, to: str, storage: str) -> None:
+    def __init__(self, cluster: Cluster, storages: Mapping[str, Storage], *, to: str, storage: str) -> None:
         self._storages, self._to, self._storage = storages, to, storage
-        self._nodes = {name: target_node(facts, name) for name in writable_nodes(facts)}
+        self._nodes = {name: target_node(cluster, name) for name in writable_nodes(cluster)}
         rows = {
-            (node.name, row.name): row for node in facts.responding_nodes for row in node.storage_states.or_else(())
+            (node.name, row.name): row for node in cluster.responding_nodes for row in node.storage_states.or_else(())
         }
         self._free = {place: row.available * 1024 for place, row in rows.items() if row.status == "active"}
         self._unresponsive = {place for place, row in rows.items() if row.status == UNRESPONSIVE}
-        self._full_pools = full_pools_by_storage(facts)
+        self._full_pools = full_pools_by_storage(cluster)
         self._taken: Counter[tuple[str, str]] = Counter()
         self._promised: Counter[tuple[str, str]] = Counter()
         self._overcommitted: dict[tuple[str, str], str] = {}

@@ -136,34 +136,34 @@ class RestoreGuests(Procedure[Premise]):
             return Confirmation(", ".join(statements))
         return Confirmation(", ".join((*statements, CONFIRMATION)))
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         yield from self.choice.remarks
         if self.options.held:
-            comparison, selected = compare.compare_with_config(facts), self._backups.keys()
-            unconfigured = comparison.by_vmid.keys() - facts.guests_by_vmid.keys() - selected
-            yield from filter(None, (data_finding(facts, comparison, vmid) for vmid in sorted(unconfigured)))
+            comparison, selected = compare.compare_with_config(cluster), self._backups.keys()
+            unconfigured = comparison.by_vmid.keys() - cluster.guests_by_vmid.keys() - selected
+            yield from filter(None, (data_finding(cluster, comparison, vmid) for vmid in sorted(unconfigured)))
         if self._is_empty:
             return
-        for member in unresponsive_members(facts):
+        for member in unresponsive_members(cluster):
             message = f"{member} is a cluster member but is unreachable, so its guests and backups are unknown"
             yield MEMBER_NOT_CHECKED.finding(member, message)
-        decision = self._decide(facts)
+        decision = self._decide(cluster)
         vmids = [self.options.as_id or backup.vmid for backup in self.choice.backups]
-        yield from timeout_findings(facts, vmids, decision.guests)
+        yield from timeout_findings(cluster, vmids, decision.guests)
         remarks = set(self.choice.remarks)
         yield from (finding for finding in decision.findings if finding not in remarks)
         places = (place for guest in decision.guests for place in steps.volume_places(guest))
-        yield from stale_import_findings(facts, places)
+        yield from stale_import_findings(cluster, places)
 
-    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:  # noqa: ARG002
-        return Details(guests=() if self._is_empty else tuple(self._decide(facts).rows))
+    def plan_details(self, premise: Premise | None, cluster: Cluster) -> Details:  # noqa: ARG002
+        return Details(guests=() if self._is_empty else tuple(self._decide(cluster).rows))
 
-    def premise(self, facts: Cluster) -> Premise:
+    def premise(self, cluster: Cluster) -> Premise:
         if self._is_empty:
             raise NothingToDo("no selected guest is held" if self.options.held else "no guest is selected")
-        decision = self._decide(facts)
+        decision = self._decide(cluster)
         if not (decision.guests or decision.blocked):
-            raise NothingToDo(f"already taken over: {notes.describe_taken_over(decision, facts)}")
+            raise NothingToDo(f"already taken over: {notes.describe_taken_over(decision, cluster)}")
         if not decision.guests:
             blocked = list(decision.blocked.values())
             codes = listed(list(dict.fromkeys(finding.code for finding in blocked)))
@@ -177,8 +177,8 @@ class RestoreGuests(Procedure[Premise]):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         return steps.restore_lanes(premise, self._backups, self.options, self.key)
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
-        decision = self._decide(facts)
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
+        decision = self._decide(cluster)
         ages = {row.guest: row.copy_age or 0 for row in decision.rows}
         replaced = [guest.vmid for guest in premise.guests if _replaces(guest)]
         created = [guest.vmid for guest in premise.guests if not (_replaces(guest) or guest.is_restored)]
@@ -191,7 +191,7 @@ class RestoreGuests(Procedure[Premise]):
                 f"reset to the state of {age} ago, without snapshots: {gates.format_vmids(replaced)}; "
                 "old configurations and disks are kept"
             )
-        lines += self._copy_impact(premise, facts)
+        lines += self._copy_impact(premise, cluster)
         held = [guest.vmid for guest in premise.guests if guest.stays_held]
         assumed = {guest.vmid: guest.type for guest in premise.guests if guest.start and guest.vmid in decision.assumed}
         if held or not assumed or len(assumed) < len(started):
@@ -201,20 +201,20 @@ class RestoreGuests(Procedure[Premise]):
         if assumed:
             lines.append(f"assumed to have been running: {all_labels(assumed)}; if not, use --start none")
         if decision.taken_over:
-            lines.append(f"already taken over, and not changed: {notes.describe_taken_over(decision, facts)}")
+            lines.append(f"already taken over, and not changed: {notes.describe_taken_over(decision, cluster)}")
         if sites := listed(sorted({guest.link.site for guest in premise.guests if guest.link and guest.is_takeover})):
             lines.append(f"pvefleet cannot stop {sites} from starting its guests when it returns")
         if premise.blocked:
             lines.append(f"not restored: {gates.format_vmids([vmid for vmid, _ in premise.blocked])}")
-        return (*lines, *unknown_rules_notes(facts))
+        return (*lines, *unknown_rules_notes(cluster))
 
-    def _copy_impact(self, premise: Premise, facts: Cluster) -> Iterator[str]:
+    def _copy_impact(self, premise: Premise, cluster: Cluster) -> Iterator[str]:
         """Yield the total size of the backups, and the time of the longest restore unless that is short."""
         backups, copies = self._backups, {}
         for guest in (guest for guest in premise.guests if not guest.is_restored):
             backup = backups[guest.original]
             storages = (backup.volid.partition(":")[0], *(storage for storage, _ in guest.targets))
-            copies[guest.label] = estimate_restore(facts, backup.size, storages, is_file=backup.is_file)
+            copies[guest.label] = estimate_restore(cluster, backup.size, storages, is_file=backup.is_file)
         if total := sum(copy.disks for copy in copies.values()):
             label, longest = max(copies.items(), key=lambda item: item[1].seconds)
             time = f"; {label} takes {longest.describe_time(longest.seconds)}"
@@ -239,9 +239,9 @@ class RestoreGuests(Procedure[Premise]):
     def _backups(self) -> dict[int, ChosenBackup]:
         return {backup.vmid: backup for backup in self.choice.backups}
 
-    def _decide(self, facts: Cluster) -> Decision:
+    def _decide(self, cluster: Cluster) -> Decision:
         return decide_restore(
-            facts, self.options, self.choice, key=self.key, accepted=self.accepted, stranded=dict(self.stranded)
+            cluster, self.options, self.choice, key=self.key, accepted=self.accepted, stranded=dict(self.stranded)
         )
 
 
@@ -249,16 +249,16 @@ def _replaces(guest: RestoredGuest) -> bool:
     return guest.old is not None or bool(guest.volumes)
 
 
-def timeout_findings(facts: Cluster, vmids: Sequence[int], planned: Sequence[RestoredGuest]) -> Iterator[Finding]:
+def timeout_findings(cluster: Cluster, vmids: Sequence[int], planned: Sequence[RestoredGuest]) -> Iterator[Finding]:
     """Yield a finding for each ZFS listing that timed out on an owner, a target or a replication peer of *vmids*.
 
     A VMID without a configuration may have volumes anywhere, so it involves every node.
     """
-    owners = {guest.vmid: guest.node for guest in facts.guests}
+    owners = {guest.vmid: guest.node for guest in cluster.guests}
     if owners.keys() >= (selected := set(vmids)):
-        jobs = (job for job in facts.replication.jobs if job.guest in selected)
+        jobs = (job for job in cluster.replication.jobs if job.guest in selected)
         involved = {owners[vmid] for vmid in selected} | {guest.node for guest in planned}
         involved |= {node for job in jobs for node in (job.source, job.target) if node}
-        facts = replace(facts, nodes=tuple(node for node in facts.nodes if node.name in involved))
-    findings = plan_timeout_findings(facts, (), required=_SOURCES, for_safety=())
+        cluster = replace(cluster, nodes=tuple(node for node in cluster.nodes if node.name in involved))
+    findings = plan_timeout_findings(cluster, (), required=_SOURCES, for_safety=())
     return (finding for finding in findings if finding.subject in _SOURCES)

@@ -98,14 +98,14 @@ def volume_places(guest: RestoredGuest) -> Iterator[pending_imports.Place]:
     return ((node, guest.vmid) for node in dict.fromkeys((guest.node, *(volume.node for volume in guest.volumes))))
 
 
-def _is_restored_or(facts: Cluster, *, restored: Check, checks: tuple[Check, ...]) -> Verdict:
-    return MET if restored(facts).met else first_unmet(checks, facts)
+def _is_restored_or(cluster: Cluster, *, restored: Check, checks: tuple[Check, ...]) -> Verdict:
+    return MET if restored(cluster).met else first_unmet(checks, cluster)
 
 
-def _requires_restore(facts: Cluster, *, restored: Check, idle: Check) -> Verdict:
+def _requires_restore(cluster: Cluster, *, restored: Check, idle: Check) -> Verdict:
     """Check that the restore has succeeded. If its task has ended without success, waiting does not help."""
-    verdict = restored(facts)
-    return failed_permanently("the guest was not restored") if not verdict.met and idle(facts).met else verdict
+    verdict = restored(cluster)
+    return failed_permanently("the guest was not restored") if not verdict.met and idle(cluster).met else verdict
 
 
 @dataclass(frozen=True, slots=True)
@@ -445,6 +445,6 @@ def _final(check: Check) -> Check:
     return partial(_without_waiting, check=check)
 
 
-def _without_waiting(facts: Cluster, *, check: Check) -> Verdict:
-    verdict = check(facts)
+def _without_waiting(cluster: Cluster, *, check: Check) -> Verdict:
+    verdict = check(cluster)
     return verdict if verdict.met or verdict is gates.OWNERS_DISAGREE else replace(verdict, final=True, transient=False)

@@ -92,9 +92,9 @@ def site_link(backup: ChosenBackup) -> SiteLink:
     return SiteLink(backup.site, backup.listed_vmid, guest_identity(backup.type, config.conf), config.name)
 
 
-def is_taken_over(facts: Cluster, backup: ChosenBackup, existing: Guest | None) -> bool:
+def is_taken_over(cluster: Cluster, backup: ChosenBackup, existing: Guest | None) -> bool:
     """Check whether *existing* is the backup's guest, and was restored from the backup's cluster before."""
-    record = other_site.takeover_of(facts, existing) if existing else None
+    record = other_site.takeover_of(cluster, existing) if existing else None
     return record is not None and record.source == backup.site and _is_same_guest(backup, existing)
 
 
@@ -113,12 +113,12 @@ def _is_same_guest(backup: ChosenBackup, guest: Guest | None) -> bool:
     return guest is not None and guest.conf is not None and not originals.identity_finding(backup, guest)
 
 
-def own_instance(facts: Cluster, backup: ChosenBackup, guests: Mapping[int, Guest]) -> Guest | None:
+def own_instance(cluster: Cluster, backup: ChosenBackup, guests: Mapping[int, Guest]) -> Guest | None:
     """Return the backup's guest in this cluster, which may have another VMID, or else the guest that has its VMID."""
     existing, link = guests.get(backup.vmid), site_link(backup)
     if _is_same_guest(backup, existing):
         return existing
-    records, held = other_site.takeover_records(facts).value, held_guests(facts).value
+    records, held = other_site.takeover_records(cluster).value, held_guests(cluster).value
     # Clones share their UUID, so the VMID at the source or the name must match too.
     vmids = [vmid for vmid, record in records.items() if (record.source, record.source_vmid) == (link.site, link.vmid)]
     vmids += [
@@ -135,7 +135,7 @@ def _arguments_as(backup: ChosenBackup, options: RestoreOptions, vmid: int) -> t
 
 
 def collision_finding(
-    facts: Cluster, backup: ChosenBackup, existing: Guest | None, options: RestoreOptions
+    cluster: Cluster, backup: ChosenBackup, existing: Guest | None, options: RestoreOptions
 ) -> Finding | None:
     """Return a finding unless the VMID is unused, or belongs to the same guest and is held or was taken over.
 
@@ -147,27 +147,29 @@ def collision_finding(
         arguments = _arguments_as(backup, options, existing.vmid)
         return VMID_COLLISION.finding(str(backup.vmid), message, fix=_REPLACE_INSTANCE, arguments=arguments)
     vmid, is_same = backup.vmid, existing is None or _is_same_guest(backup, existing)
-    if (is_same and other_site.site_held_for(facts, vmid) == backup.site) or is_taken_over(facts, backup, existing):
+    if (is_same and other_site.site_held_for(cluster, vmid) == backup.site) or is_taken_over(cluster, backup, existing):
         return None
-    stopped = checks.runs_nowhere(facts, vmid=vmid)
+    stopped = checks.runs_nowhere(cluster, vmid=vmid)
     # If the running guests are unknown, originals.running_finding excludes the guest for that reason.
-    if not (stopped.met or stopped.final or existing) or not (use := originals.use_of_vmid(facts, vmid)):
+    if not (stopped.met or stopped.final or existing) or not (use := originals.use_of_vmid(cluster, vmid)):
         return None
     if existing and _shares_identity(backup, existing):
         message = f"{prefix}: the same guest exists on {existing.node}, and is not held for {backup.site}"
-        return VMID_COLLISION.finding(str(vmid), message, fix=_HOLD_FIRST, here=facts.cluster, site=backup.site)
+        return VMID_COLLISION.finding(str(vmid), message, fix=_HOLD_FIRST, here=cluster.name, site=backup.site)
     evidence = (
         [f"name in the backup: {backup.config.name or 'none'}; here: {existing.name or 'none'}"] if existing else []
     )
     # The offset keeps the suggestions for several guests apart, and away from the other cluster's VMIDs.
-    unused = next(new for new in count(vmid + _VMID_OFFSET, _VMID_OFFSET) if not originals.use_of_vmid(facts, new))
+    unused = next(new for new in count(vmid + _VMID_OFFSET, _VMID_OFFSET) if not originals.use_of_vmid(cluster, new))
     arguments = _arguments_as(backup, options, unused)
     return VMID_COLLISION.finding(str(vmid), f"{prefix}: {use}", evidence, arguments=arguments)
 
 
-def held_for_site(facts: Cluster, guest: RestoredGuest, backup: ChosenBackup, existing: Guest | None) -> RestoredGuest:
+def held_for_site(
+    cluster: Cluster, guest: RestoredGuest, backup: ChosenBackup, existing: Guest | None
+) -> RestoredGuest:
     """Return the plan of *guest* with the hold for its cluster. A guest that returns keeps its own ``onboot``."""
-    is_original = existing is not None and other_site.takeover_of(facts, existing) is None
+    is_original = existing is not None and other_site.takeover_of(cluster, existing) is None
     needs = needs_after_restore(backup, {})
     onboot = not is_original and (backup.should_run or needs.onboot)
     return replace(
@@ -175,24 +177,24 @@ def held_for_site(facts: Cluster, guest: RestoredGuest, backup: ChosenBackup, ex
         needs_hold=not guest.is_restored,
         link=site_link(backup),
         held_for=hold.HeldFor(backup.site, backup.taken, onboot),
-        interim_hold=None if other_site.site_held_for(facts, guest.vmid) else hold.HeldFor(backup.site),
+        interim_hold=None if other_site.site_held_for(cluster, guest.vmid) else hold.HeldFor(backup.site),
         is_template=needs.template,
         is_takeover=not is_original,
     )
 
 
-def data_loss(facts: Cluster, backup: ChosenBackup, age: int) -> int:
+def data_loss(cluster: Cluster, backup: ChosenBackup, age: int) -> int:
     """Return the seconds of writes that the backup lacks at most. *age* is the age of the backup."""
-    stopped = other_site.stopped_at(facts, site_link(backup))
+    stopped = other_site.stopped_at(cluster, site_link(backup))
     return age if stopped is None else max(0, stopped - backup.taken)
 
 
 def mapping_finding(
-    facts: Cluster, backup: ChosenBackup, storages: Mapping[str, Storage], options: RestoreOptions
+    cluster: Cluster, backup: ChosenBackup, storages: Mapping[str, Storage], options: RestoreOptions
 ) -> Finding | None:
     """Return a finding with all storages and bridges of the guest that no possible target node has."""
-    names = [name for name in checks.writable_nodes(facts) if name in backup.nodes and options.to in ("", name)]
-    hosts = [target_node(facts, name).machinery for name in names]
+    names = [name for name in checks.writable_nodes(cluster) if name in backup.nodes and options.to in ("", name)]
+    hosts = [target_node(cluster, name).machinery for name in names]
     bridges = set(needs_after_restore(backup, storages).bridges) if hosts and all(hosts) else set()
     bridges -= {bridge for host in hosts if host for bridge in host.bridges}
     targets = {target_storage(disk, options.storage) for disk in backup.disks if disk.is_allocated}
@@ -204,7 +206,7 @@ def mapping_finding(
     mapped_from = {"storage": _inverted(source.storages), "bridge": _inverted(source.bridges)}
     flags = [word for kind, name in missing for word in (f"--map-{kind}", f"{mapped_from[kind].get(name, name)}=NEW")]
     lacking = listed([f"{kind} {name}" for kind, name in missing])
-    message = f"cannot restore guest {backup.listed_vmid} of {backup.site}: {facts.cluster} has no {lacking}"
+    message = f"cannot restore guest {backup.listed_vmid} of {backup.site}: {cluster.name} has no {lacking}"
     return MAPPING_MISSING.finding(str(backup.vmid), message, options=flags, node=names[0] if names else "")
 
 
@@ -230,9 +232,9 @@ def record_command(node: str, backup: ChosenBackup, key: str) -> Command:
     return Command(node, argv, 30.0, note=f"record the takeover in {DIRECTORY}/{backup.vmid}.json")
 
 
-def is_recorded(facts: Cluster, *, vmid: int, key: str, newest_offered: int = 0) -> Verdict:
+def is_recorded(cluster: Cluster, *, vmid: int, key: str, newest_offered: int = 0) -> Verdict:
     """Check that the restore *key* has recorded the guest's takeover, and any choice up to *newest_offered*."""
-    record = other_site.takeover_records(facts).value.get(vmid)
+    record = other_site.takeover_records(cluster).value.get(vmid)
     if record and record.key == key and record.newest_offered >= newest_offered:
         return MET
     return unmet(f"the takeover of guest {vmid} is not recorded in {DIRECTORY}")

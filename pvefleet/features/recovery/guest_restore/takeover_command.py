@@ -76,19 +76,19 @@ def _mapping(option: str, values: Sequence[str], name: re.Pattern[str]) -> dict[
 
 def read_source_guests(fleet: Fleet, source: Standby) -> Cluster | None:
     """Return the guests of the other cluster, from its nodes or else from its configuration backup; None if unknown."""
-    for facts in other_clusters.read_other_clusters(fleet, (source.source,)):
-        if facts.guest_inventory.known:
-            return facts
+    for cluster in other_clusters.read_other_clusters(fleet, (source.source,)):
+        if cluster.guest_inventory.known:
+            return cluster
     if not source.config_backup:
         return None
     try:
-        facts = _read_config_backup(Path(source.config_backup))
+        cluster = _read_config_backup(Path(source.config_backup))
     except UsageError as error:
         # A file that was lost with the site must not block the recovery.
         present_note(f"config_backup is not used: {error.message}")
         return None
-    present_note(f"the guests of {source.source} are those in its configuration backup of {facts.taken_at}")
-    return facts
+    present_note(f"the guests of {source.source} are those in its configuration backup of {cluster.taken_at}")
+    return cluster
 
 
 def _read_config_backup(path: Path) -> Cluster:
@@ -103,7 +103,7 @@ def _read_config_backup(path: Path) -> Cluster:
 
 def with_sites(
     fleet: Fleet,
-    facts: Cluster,
+    cluster: Cluster,
     options: RestoreOptions,
     backups: Sequence[ChosenBackup],
     source_guests: Cluster | None,
@@ -115,7 +115,7 @@ def with_sites(
     """
     if options.as_id and not options.source:
         return tuple(backups)
-    guests = facts.guests_by_vmid
+    guests = cluster.guests_by_vmid
     by_storage = {table.backups: table for table in options.standby_tables}
     known = SiteGuests(source_guests).by_vmid if source_guests else {}
     configs = {guest.vmid: guest.conf for guest in source_guests.guests} if source_guests else {}
@@ -123,7 +123,7 @@ def with_sites(
     found = []
     for backup in backups:
         vmid = options.as_id or backup.vmid
-        held_for, existing = other_site.site_held_for(facts, vmid), guests.get(vmid)
+        held_for, existing = other_site.site_held_for(cluster, vmid), guests.get(vmid)
         standby = options.source or by_storage.get(backup.volid.partition(":")[0])
         if standby is None and not (held_for or existing):
             others = _other_guests(fleet) if others is None else others
@@ -142,7 +142,7 @@ def with_sites(
 def _other_guests(fleet: Fleet) -> dict[str, SiteGuests]:
     """Return the guests of the other clusters, except for clusters whose login would prompt."""
     names = other_clusters.without_prompts(fleet, fleet.other_cluster_names)
-    return {facts.cluster: SiteGuests(facts) for facts in other_clusters.read_other_clusters(fleet, names)}
+    return {cluster.name: SiteGuests(cluster) for cluster in other_clusters.read_other_clusters(fleet, names)}
 
 
 def _owning_cluster(backup: ChosenBackup, others: dict[str, SiteGuests], here: str) -> str:

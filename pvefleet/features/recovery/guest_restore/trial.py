@@ -77,12 +77,12 @@ class RunRestoreTests(Procedure[Premise]):
         if outcome.done and (source := self.request.options.source):
             yield suggest(TaskCall("runbook.drill --lost", source.source))
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
         yield from (finding for finding in self.request.choice.remarks if finding.severity is not Severity.INFO)
-        yield from self._decide(facts).findings
+        yield from self._decide(cluster).findings
 
-    def premise(self, facts: Cluster) -> Premise:
-        decision = self._decide(facts)
+    def premise(self, cluster: Cluster) -> Premise:
+        decision = self._decide(cluster)
         if not decision.tests and (blocked := list(decision.blocked.values())):
             codes = listed(list(dict.fromkeys(finding.code for finding in blocked)))
             raise Refused(f"blocked by {codes}")
@@ -98,10 +98,10 @@ class RunRestoreTests(Procedure[Premise]):
             reason = f"{kind_by_code(code).name} ({code})"
             yield Lane((blocked_step(f"blocked/{vmid}", f"test the restore of guest {vmid} (blocked)", reason),))
 
-    def impact(self, premise: Premise, facts: Cluster) -> tuple[str, ...]:
+    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         tested = {test.vmid for test in premise.tests}
         backups = [backup for backup in self.request.choice.backups if backup.vmid in tested]
-        age = span(max(0, facts.replication.clock - min(backup.taken for backup in backups)))
+        age = span(max(0, cluster.replication.clock - min(backup.taken for backup in backups)))
         places = list(dict.fromkeys(f"{test.storage} on {test.node}" for test in premise.tests))
         lacking = [f"{disk.key} of guest {backup.vmid}" for backup in backups for disk in backup.config.lacking]
         lines = [
@@ -114,20 +114,20 @@ class RunRestoreTests(Procedure[Premise]):
             lines.append(
                 f"backup job {jobs} selects all guests; if it starts during a test, it includes the test guest"
             )
-        return (*lines, *unknown_rules_notes(facts))
+        return (*lines, *unknown_rules_notes(cluster))
 
-    def plan_details(self, premise: Premise | None, facts: Cluster) -> Details:  # noqa: ARG002
+    def plan_details(self, premise: Premise | None, cluster: Cluster) -> Details:  # noqa: ARG002
         return Details(similar_lanes=True)
 
     def run_details(self, outcome: Outcome[Premise]) -> Details:
         if outcome.reverted or not outcome.observe:
             return Details()
-        facts = outcome.observe(frozenset({RESTORE_TESTS}))
-        results = ((test, trial_steps.result_of(facts, test)) for test in outcome.premise.tests)
+        cluster = outcome.observe(frozenset({RESTORE_TESTS}))
+        results = ((test, trial_steps.result_of(cluster, test)) for test in outcome.premise.tests)
         return Details(notes=tuple(_describe(test, result) for test, result in results if result))
 
-    def _decide(self, facts: Cluster) -> TrialDecision:
-        return decide_tests(facts, self.request, self.accepted)
+    def _decide(self, cluster: Cluster) -> TrialDecision:
+        return decide_tests(cluster, self.request, self.accepted)
 
 
 def _describe(test: TrialPlan, result: TrialResult) -> str:

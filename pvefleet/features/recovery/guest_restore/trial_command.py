@@ -33,9 +33,9 @@ def restore_test(fleet: Fleet, options: RestoreOptions, agent_timeout: int) -> R
         raise UsageError(f"{name} cannot be combined with --test", hint=hint)
     if not 1 <= agent_timeout <= _MAX_AGENT_TIMEOUT:
         raise UsageError(f"invalid value {agent_timeout} for --agent-timeout; use 1 to {_MAX_AGENT_TIMEOUT} seconds")
-    facts, choice = find_backups(fleet, options, for_test=True)
+    cluster, choice = find_backups(fleet, options, for_test=True)
     more_facts = fleet.facts(VOLUMES, BACKUP_JOBS)
-    uses = (*_uses_by_backups_and_pools(facts), *_uses_by_volumes_and_jobs(more_facts))
+    uses = (*_uses_by_backups_and_pools(cluster), *_uses_by_volumes_and_jobs(more_facts))
     used_ids = {vmid: use for vmid, use in uses if vmid >= FIRST_SPARE_ID or vmid == options.as_id}
     token = fleet.environment.nonce()[:16]
     jobs = (job for node in more_facts.responding_nodes for job in node[BACKUP_JOBS].or_else(()))
@@ -45,17 +45,17 @@ def restore_test(fleet: Fleet, options: RestoreOptions, agent_timeout: int) -> R
     )
 
 
-def _uses_by_backups_and_pools(facts: Cluster) -> Iterator[tuple[int, str]]:
-    for vmid, points in restore_points(facts).by_vmid.items():
+def _uses_by_backups_and_pools(cluster: Cluster) -> Iterator[tuple[int, str]]:
+    for vmid, points in restore_points(cluster).by_vmid.items():
         yield vmid, f"the backup {points[0].volid} exists"
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         for pool in node[GUEST_CONFIGS].pools.or_else(()):
             yield from ((vmid, f"the VMID is a member of pool {pool.name}") for vmid in pool.vmids)
 
 
-def _uses_by_volumes_and_jobs(facts: Cluster) -> Iterator[tuple[int, str]]:
+def _uses_by_volumes_and_jobs(cluster: Cluster) -> Iterator[tuple[int, str]]:
     """A storage that was not read is harmless: the node lists the target storage again, and frees nothing elsewhere."""
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         for job in node[BACKUP_JOBS].or_else(()):
             yield from ((vmid, f"backup job {job.id} includes the VMID") for vmid in job.vmids)
         for storage in node[VOLUMES].or_else(()):

@@ -60,10 +60,10 @@ class TrialDecision:
     blocked: dict[int, Finding] = field(default_factory=dict)
 
 
-def decide_tests(facts: Cluster, request: TrialRequest, accepted: Collection[str] = ()) -> TrialDecision:
+def decide_tests(cluster: Cluster, request: TrialRequest, accepted: Collection[str] = ()) -> TrialDecision:
     """Return the decision. *accepted* risks are ``CODE:SUBJECT``, and remain among the findings."""
-    storages, choice = _required_storages(facts, request), request.choice
-    guests = facts.guests_by_vmid
+    storages, choice = _required_storages(cluster, request), request.choice
+    guests = cluster.guests_by_vmid
     decision = TrialDecision([], [*choice.unusable], {int(finding.subject): finding for finding in choice.unusable})
     templates, test_ids = [], set[int]()
     for backup in choice.backups:
@@ -72,10 +72,10 @@ def decide_tests(facts: Cluster, request: TrialRequest, accepted: Collection[str
             templates.append(backup.vmid)
             continue
         storage = request.options.storage or _default_storage(backup)
-        test_id, id_finding = _spare_id(facts, request, backup.vmid, test_ids)
+        test_id, id_finding = _spare_id(cluster, request, backup.vmid, test_ids)
         candidates = [request.options.to] if request.options.to else [*backup.nodes]
         candidates.sort(key=lambda name: guest is None or name != guest.node)
-        node, node_finding = _choose_node(facts, backup, needs, candidates, storages, storage)
+        node, node_finding = _choose_node(cluster, backup, needs, candidates, storages, storage)
         other_guest = originals.identity_finding(backup, guest) if guest else None
         findings = [finding for finding in (id_finding, other_guest, node_finding) if finding]
         decision.findings += findings
@@ -94,7 +94,7 @@ def decide_tests(facts: Cluster, request: TrialRequest, accepted: Collection[str
             marker=marker(test_id, request.token),
             identity=guest_identity(backup.type, backup.config.conf),
             disks=tuple(disk.key for disk in backup.config.included),
-            memory=needs.memory + _memory_reserve(facts, node),
+            memory=needs.memory + _memory_reserve(cluster, node),
             agent_timeout=request.agent_timeout,
             network_devices=tuple(key for key, _ in backup.options if key.startswith("net")),
             verify=backup.is_file and request.options.verify,
@@ -102,16 +102,16 @@ def decide_tests(facts: Cluster, request: TrialRequest, accepted: Collection[str
         decision.tests.append(plan)
     if templates:
         message, selector = f"skipping templates: {listed(templates)}", ",".join(map(str, templates))
-        decision.findings.append(TEMPLATES_NOT_TESTED.finding(facts.cluster or "cluster", message, guests=selector))
+        decision.findings.append(TEMPLATES_NOT_TESTED.finding(cluster.name or "cluster", message, guests=selector))
     return decision
 
 
-def _required_storages(facts: Cluster, request: TrialRequest) -> Mapping[str, Storage]:
+def _required_storages(cluster: Cluster, request: TrialRequest) -> Mapping[str, Storage]:
     """Return the cluster's storages. Raise Refused if no test is possible, or the facts cannot tell."""
-    view, records, hint = facts.replication, recorded_tests(facts), TaskCall("cluster.status")
-    if why := checks.why_cluster_is_not_ready(facts):
+    view, records, hint = cluster.replication, recorded_tests(cluster), TaskCall("cluster.status")
+    if why := checks.why_cluster_is_not_ready(cluster):
         raise Refused(f"cannot test a restore: {why}", hint=hint)
-    if not view.storages.is_read or view.file is None or records is None or not facts.ha_resources.is_read:
+    if not view.storages.is_read or view.file is None or records is None or not cluster.ha_resources.is_read:
         unread = "the storages, replication jobs, HA resources or earlier tests"
         raise Refused(f"cannot test a restore: {unread} could not be read", hint=suggest(TaskCall("cluster.check")))
     for backup in request.choice.backups:
@@ -131,21 +131,21 @@ def _default_storage(backup: ChosenBackup) -> str:
     return target_storage(disks[0], "") if disks else backup.volid.partition(":")[0]
 
 
-def _spare_id(facts: Cluster, request: TrialRequest, vmid: int, taken: Collection[int]) -> tuple[int, Finding | None]:
+def _spare_id(cluster: Cluster, request: TrialRequest, vmid: int, taken: Collection[int]) -> tuple[int, Finding | None]:
     """Return the VMID of ``--as``, or else an unused one that ends in the guest's own if possible."""
     as_id, used = request.options.as_id, dict(request.used_ids)
-    first, rules = as_id or FIRST_SPARE_ID + vmid % FIRST_SPARE_ID, vmid_rules(facts) or VmidRules()
+    first, rules = as_id or FIRST_SPARE_ID + vmid % FIRST_SPARE_ID, vmid_rules(cluster) or VmidRules()
     unused = accumulate(repeat(1), lambda last, step: rules.next_unused(last + step), initial=rules.next_unused(first))
     free = islice((candidate for candidate in unused if candidate not in taken), _MAX_CANDIDATES)
     use = ""
     for candidate in [as_id] if as_id else free:
-        if not (use := originals.use_of_vmid(facts, candidate) or used.get(candidate, "")):
-            return candidate, refused_vmid_finding(facts, vmid, candidate)
+        if not (use := originals.use_of_vmid(cluster, candidate) or used.get(candidate, "")):
+            return candidate, refused_vmid_finding(cluster, vmid, candidate)
     return 0, VMID_IN_USE.finding(str(first), f"cannot test guest {vmid} as {first}: {use}")
 
 
 def _choose_node(
-    facts: Cluster,
+    cluster: Cluster,
     backup: ChosenBackup,
     needs: Needs,
     candidates: list[str],
@@ -158,14 +158,14 @@ def _choose_node(
     unfit: list[str] = []
     tight: list[tuple[str, Finding]] = []
     for node in candidates:
-        placement = Placer(facts, storages, to=node, storage=storage).place(
+        placement = Placer(cluster, storages, to=node, storage=storage).place(
             backup, home=node, start=False, allow_full=True
         )
         if not placement.node:
             unable += filter(None, [placement.finding])
-        elif problem := next(_start_problems(facts, needs, node), ""):
+        elif problem := next(_start_problems(cluster, needs, node), ""):
             unfit.append(problem)
-        elif problem := _space_problem(facts, backup, node, storage):
+        elif problem := _space_problem(cluster, backup, node, storage):
             tight.append((node, TEST_MAY_FILL_STORAGE.finding(subject, f"{prefix}: {problem}", node=node)))
         else:
             return node, None
@@ -174,18 +174,18 @@ def _choose_node(
     return "", NO_NODE_FOR_TEST.finding(subject, f"{prefix}: {unfit[0]}", unfit[1:]) if unfit else unable[0]
 
 
-def _start_problems(facts: Cluster, needs: Needs, name: str) -> Iterator[str]:
-    node = target_node(facts, name)
+def _start_problems(cluster: Cluster, needs: Needs, name: str) -> Iterator[str]:
+    node = target_node(cluster, name)
     yield from filter(None, [can_start(needs, node).why])
     if needs.memory > node.memory:
         spare = size(max(0, int(node.memory)))
         yield f"the test guest needs {size(needs.memory)} of memory, but {name} can spare only {spare}"
 
 
-def _space_problem(facts: Cluster, backup: ChosenBackup, name: str, storage: str) -> str:
+def _space_problem(cluster: Cluster, backup: ChosenBackup, name: str, storage: str) -> str:
     if not any(disk.is_allocated for disk in backup.disks):
         return ""
-    row = next(row for row in facts.node(name).storage_states.or_else(()) if row.name == storage)
+    row = next(row for row in cluster.node(name).storage_states.or_else(()) if row.name == storage)
     spare = max(0, int(1024 * (row.available - _STORAGE_RESERVE * row.total)))
     # A container without a size limit needs at least the size of its backup.
     needed = backup.config.allocated_bytes or backup.size
@@ -194,6 +194,6 @@ def _space_problem(facts: Cluster, backup: ChosenBackup, name: str, storage: str
     return f"its disks need up to {size(needed)}, but storage {storage} on {name} can spare only {size(spare)}"
 
 
-def _memory_reserve(facts: Cluster, name: str) -> int:
-    node = target_node(facts, name)
+def _memory_reserve(cluster: Cluster, name: str) -> int:
+    node = target_node(cluster, name)
     return round(((node.machinery.free if node.machinery else 0) - node.memory) / MIB) * MIB

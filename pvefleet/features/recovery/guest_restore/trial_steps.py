@@ -104,29 +104,29 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
     return arm, test
 
 
-def result_of(facts: Cluster, plan: TrialPlan) -> TrialResult | None:
+def result_of(cluster: Cluster, plan: TrialPlan) -> TrialResult | None:
     """Return the newest result that this run has recorded for the guest, or None."""
-    records = facts.node(plan.node)[RESTORE_TESTS].or_none
+    records = cluster.node(plan.node)[RESTORE_TESTS].or_none
     results = records.results.get(plan.vmid, ()) if records else ()
     return next((result for result in reversed(results) if result.token == plan.token), None)
 
 
-def _was_read(facts: Cluster, plan: TrialPlan) -> Verdict:
-    if not (online := is_online(facts, node=plan.node)).met:
+def _was_read(cluster: Cluster, plan: TrialPlan) -> Verdict:
+    if not (online := is_online(cluster, node=plan.node)).met:
         return replace(online, why=f"{online.why}; when it returns, its timer removes any test guest")
-    seen = next((node.get(ACTIVE_RESTORE_TEST) for node in facts.nodes if node.name == plan.node), None)
+    seen = next((node.get(ACTIVE_RESTORE_TEST) for node in cluster.nodes if node.name == plan.node), None)
     if seen is None or seen.problem is not None:
         return unmet(f"the state of the restore test on {plan.node} could not be read")
     return MET
 
 
-def _own_test(facts: Cluster, plan: TrialPlan) -> ActiveTrial | None:
-    test = facts.node(plan.node)[ACTIVE_RESTORE_TEST].or_none
+def _own_test(cluster: Cluster, plan: TrialPlan) -> ActiveTrial | None:
+    test = cluster.node(plan.node)[ACTIVE_RESTORE_TEST].or_none
     return test if test and (test.token, test.vmid) == (plan.token, plan.vmid) else None
 
 
-def _is_running(facts: Cluster, node: str) -> bool:
-    task = task_on(facts, node=node, task=TASK)
+def _is_running(cluster: Cluster, node: str) -> bool:
+    task = task_on(cluster, node=node, task=TASK)
     return task is not None and task.running
 
 
@@ -134,12 +134,12 @@ def _cleanup_failure(test: ActiveTrial, node: str) -> str:
     return f"test guest {test.test_id} on {node} has not been cleaned up: {test.problem}; its timer keeps trying"
 
 
-def node_is_idle(facts: Cluster, *, plan: TrialPlan) -> Verdict:
+def node_is_idle(cluster: Cluster, *, plan: TrialPlan) -> Verdict:
     """Check that the node has no other test, and no leftovers of an earlier attempt at this test."""
-    if not (read := _was_read(facts, plan)).met:
+    if not (read := _was_read(cluster, plan)).met:
         return read
-    test = facts.node(plan.node)[ACTIVE_RESTORE_TEST].or_none
-    if test is None or (_own_test(facts, plan) and not test.started):
+    test = cluster.node(plan.node)[ACTIVE_RESTORE_TEST].or_none
+    if test is None or (_own_test(cluster, plan) and not test.started):
         return MET
     if test.problem:
         return failed_permanently(_cleanup_failure(test, plan.node))
@@ -149,47 +149,49 @@ def node_is_idle(facts: Cluster, *, plan: TrialPlan) -> Verdict:
     return unmet(f"waiting until test guest {test.test_id} is removed from {plan.node}")
 
 
-def _no_test_runs_elsewhere(facts: Cluster, *, plan: TrialPlan) -> Verdict:
-    busy = [node.name for node in facts.responding_nodes if node.name != plan.node and _is_running(facts, node.name)]
+def _no_test_runs_elsewhere(cluster: Cluster, *, plan: TrialPlan) -> Verdict:
+    busy = [
+        node.name for node in cluster.responding_nodes if node.name != plan.node and _is_running(cluster, node.name)
+    ]
     return unmet(f"waiting for the restore test on {busy[0]}") if busy else MET
 
 
-def is_armed(facts: Cluster, *, plan: TrialPlan) -> Verdict:
+def is_armed(cluster: Cluster, *, plan: TrialPlan) -> Verdict:
     """Check that the timer guards a test that can start or is running, or that the test has passed."""
-    result, test = result_of(facts, plan), _own_test(facts, plan)
+    result, test = result_of(cluster, plan), _own_test(cluster, plan)
     if result is not None and result.outcome is TrialOutcome.PASSED:
         return MET
-    if test and test.timer_active and (not test.started or _is_running(facts, plan.node)):
+    if test and test.timer_active and (not test.started or _is_running(cluster, plan.node)):
         return MET
     return unmet(f"the cleanup timer is not armed on {plan.node}")
 
 
-def _is_still_armed(facts: Cluster, *, plan: TrialPlan) -> Verdict:
+def _is_still_armed(cluster: Cluster, *, plan: TrialPlan) -> Verdict:
     """Like :func:`is_armed`. If a resumed run has waited for a test that then failed, give the reason for that."""
-    armed, result = is_armed(facts, plan=plan), result_of(facts, plan)
-    return unmet(result.reason) if not armed.met and result and _own_test(facts, plan) is None else armed
+    armed, result = is_armed(cluster, plan=plan), result_of(cluster, plan)
+    return unmet(result.reason) if not armed.met and result and _own_test(cluster, plan) is None else armed
 
 
-def is_cleaned_up(facts: Cluster, *, plan: TrialPlan) -> Verdict:
+def is_cleaned_up(cluster: Cluster, *, plan: TrialPlan) -> Verdict:
     """Check that the node has finished with the test guest and has removed its timer."""
-    if not (read := _was_read(facts, plan)).met:
+    if not (read := _was_read(cluster, plan)).met:
         return read
-    if (test := _own_test(facts, plan)) is None:
+    if (test := _own_test(cluster, plan)) is None:
         return MET
     return failed_permanently(_cleanup_failure(test, plan.node)) if test.problem else unmet(test.progress or "starting")
 
 
-def has_passed(facts: Cluster, *, plan: TrialPlan) -> Verdict:
+def has_passed(cluster: Cluster, *, plan: TrialPlan) -> Verdict:
     """Check that the test has passed and has left nothing behind."""
-    result, cleaned_up = result_of(facts, plan), is_cleaned_up(facts, plan=plan)
+    result, cleaned_up = result_of(cluster, plan), is_cleaned_up(cluster, plan=plan)
     if cleaned_up.met and result is not None and result.outcome is TrialOutcome.PASSED and not result.leftover:
         return MET
-    if not (read := _was_read(facts, plan)).met:
+    if not (read := _was_read(cluster, plan)).met:
         return read
-    if facts.node(plan.node)[RESTORE_TESTS].or_none is None:
+    if cluster.node(plan.node)[RESTORE_TESTS].or_none is None:
         return unmet(f"the results of restore tests could not be read on {plan.node}")
-    test = _own_test(facts, plan)
-    if not is_not_running(facts, node=plan.node, task=TASK).met:
+    test = _own_test(cluster, plan)
+    if not is_not_running(cluster, node=plan.node, task=TASK).met:
         return unmet(describe_progress(test.progress if test else "") or f"the test is running on {plan.node}")
     if cleaned_up.final:
         reason = cleaned_up.why

@@ -11,20 +11,20 @@ from pvefleet.features.recovery.sources.vmid_rules import VMID_RULES, VmidRules
 from pvefleet.model.cluster import Cluster
 
 
-def vmid_rules(facts: Cluster) -> VmidRules | None:
+def vmid_rules(cluster: Cluster) -> VmidRules | None:
     """Return the cluster's rules; None if no node could read them."""
-    return next((rules for node in facts.deciding_nodes if (rules := node[VMID_RULES].or_none)), None)
+    return next((rules for node in cluster.deciding_nodes if (rules := node[VMID_RULES].or_none)), None)
 
 
-def unknown_rules_notes(facts: Cluster) -> tuple[str, ...]:
+def unknown_rules_notes(cluster: Cluster) -> tuple[str, ...]:
     """Return a note if the rules are unknown. That blocks no restore, because the native command enforces them."""
     note = "no node could read datacenter.cfg, so it is unknown whether its next-id option allows the VMIDs"
-    return () if vmid_rules(facts) else (note,)
+    return () if vmid_rules(cluster) else (note,)
 
 
-def refused_vmid_finding(facts: Cluster, original: int, vmid: int) -> Finding | None:
+def refused_vmid_finding(cluster: Cluster, original: int, vmid: int) -> Finding | None:
     """Return a finding if the guest *original* cannot be restored with the VMID *vmid*."""
-    rules = vmid_rules(facts)
+    rules = vmid_rules(cluster)
     if rules is None or not (why := rules.refusal(vmid)):
         return None
     relaxed = ",".join("enforce=0" if part.startswith("enforce=") else part for part in rules.option)
@@ -32,6 +32,6 @@ def refused_vmid_finding(facts: Cluster, original: int, vmid: int) -> Finding | 
         str(original),
         f"cannot restore guest {original}{'' if vmid == original else f' as {vmid}'}: {why}",
         [f"datacenter.cfg: next-id: {','.join(rules.option)}"],
-        node=next(iter(facts.deciding_nodes)).name,
+        node=next(iter(cluster.deciding_nodes)).name,
         option=relaxed,
     )

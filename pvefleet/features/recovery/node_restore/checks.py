@@ -108,11 +108,11 @@ def _why_not_fresh(node: ClusterNode) -> str:
     return "it has the keys in the backup, so it is the old node"
 
 
-def membership_signs(facts: Cluster, name: str) -> list[str]:
+def membership_signs(cluster: Cluster, name: str) -> list[str]:
     """Return how other nodes see *name* in the cluster. A fresh host runs no corosync, so these are the old node's."""
-    members, pve_name = facts.membership, facts.node(name).pve_name
+    members, pve_name = cluster.membership, cluster.node(name).pve_name
     peer, signs = members.by_name(name), [f"{viewer}: corosync member" for viewer in members.seen_by(name)]
-    for node in facts.responding_nodes:
+    for node in cluster.responding_nodes:
         if node.name == name or peer is None:
             continue
         signs += [

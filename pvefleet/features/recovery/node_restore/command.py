@@ -107,8 +107,10 @@ class _Release(RepeatedChange):
     procedure: RestoreNode
 
     def run(self, fleet: Fleet, options: ChangeOptions) -> Any:
-        facts = fleet.facts(*compare.INSTANCE_READS, REBUILD)
-        points = compare.backups_to_read(fleet.facts(*compare.READS - {GUEST_VOLUMES})) if recent_rebuild(facts) else []
+        cluster = fleet.facts(*compare.INSTANCE_READS, REBUILD)
+        points = (
+            compare.backups_to_read(fleet.facts(*compare.READS - {GUEST_VOLUMES})) if recent_rebuild(cluster) else []
+        )
         archives = {point.volid: config for point, config in read_archive_configs(fleet, points).items()}
         return run_change(fleet, replace(self.procedure, inputs=Inputs(archives=archives)), options)
 

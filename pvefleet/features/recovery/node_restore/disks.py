@@ -28,7 +28,7 @@ def is_releasable(held: HeldGuest) -> bool:
     return held.by == HOLDER or held.released
 
 
-def disk_problem(facts: Cluster, node: ClusterNode, vmid: int, comparison: Comparison) -> str:
+def disk_problem(cluster: Cluster, node: ClusterNode, vmid: int, comparison: Comparison) -> str:
     """Return why the guest of *node* must stay held, or an empty string. See also :func:`open_doubt`."""
     held = node[HELD_GUESTS].value.get(vmid)
     if held and held.site:
@@ -40,22 +40,22 @@ def disk_problem(facts: Cluster, node: ClusterNode, vmid: int, comparison: Compa
         return f"its configuration could not be read on {node.name}"
     if lock := conf.get("lock"):
         return f"it is locked ({lock})"
-    problems = (_volume_problem(facts, node, vmid, volume) for volume in disk_volumes(conf))
+    problems = (_volume_problem(cluster, node, vmid, volume) for volume in disk_volumes(conf))
     return next(filter(None, problems), "") or next((found.description for found in comparison.of(vmid)), "")
 
 
-def open_doubt(facts: Cluster, vmid: int, comparison: Comparison, accepted: Collection[str]) -> str:
+def open_doubt(cluster: Cluster, vmid: int, comparison: Comparison, accepted: Collection[str]) -> str:
     """Return what may hide newer data of the guest, unless its subject is *accepted*.
 
     Only a configuration from a backup depends on that. A running cluster knows where its guests' disks are.
     """
-    doubts = comparison.doubts if is_from_rebuild(facts, vmid) else ()
+    doubts = comparison.doubts if is_from_rebuild(cluster, vmid) else ()
     return next((doubt.reason for doubt in doubts if doubt.subject not in accepted), "")
 
 
-def are_all_lost(facts: Cluster, guest: Guest) -> bool:
+def are_all_lost(cluster: Cluster, guest: Guest) -> bool:
     """Check that the storages of the guest's node are available, and have none of the guest's disks."""
-    node, storages = facts.responding_node(guest.node), facts.storages.value
+    node, storages = cluster.responding_node(guest.node), cluster.storages.value
     visible = node[HELD_VOLUMES].or_none if node else None
     volumes = [volume for volume in disk_volumes(guest.conf) if not volume.startswith("/")] if guest.conf else []
 
@@ -63,10 +63,10 @@ def are_all_lost(facts: Cluster, guest: Guest) -> bool:
         name = volume.partition(":")[0]
         return visible is not None and name in storages and volume not in visible.by_storage.get(name, (volume,))
 
-    return bool(volumes) and all(map(is_lost, volumes)) and not unavailable_for_guest(facts, guest.node, guest.vmid)
+    return bool(volumes) and all(map(is_lost, volumes)) and not unavailable_for_guest(cluster, guest.node, guest.vmid)
 
 
-def _volume_problem(facts: Cluster, node: ClusterNode, vmid: int, volume: str) -> str:
+def _volume_problem(cluster: Cluster, node: ClusterNode, vmid: int, volume: str) -> str:
     visible, config = node[HELD_VOLUMES].or_none, node[REPLICATION_CONFIG]
     if visible is None or not config.storages.is_read or not config.jobs.is_read:
         return f"the storages of {node.name} could not be read"
@@ -80,7 +80,7 @@ def _volume_problem(facts: Cluster, node: ClusterNode, vmid: int, volume: str) -
     if not is_local_zfs(storages[name]):
         return ""
     targets = [job.target for job in config.jobs.value.jobs if job.guest == vmid and job.target != node.pve_name]
-    problem = _replica_problem(facts, node, dataset_of(volume, storages), targets, storages[name].nodes or ())
+    problem = _replica_problem(cluster, node, dataset_of(volume, storages), targets, storages[name].nodes or ())
     return f"{volume} may be an outdated replica: {problem}" if problem else ""
 
 
@@ -93,23 +93,23 @@ def _mount_caveat(storage: Storage) -> str:
 
 
 def _replica_problem(
-    facts: Cluster, node: ClusterNode, dataset: str, targets: Sequence[str], storage_nodes: Collection[str]
+    cluster: Cluster, node: ClusterNode, dataset: str, targets: Sequence[str], storage_nodes: Collection[str]
 ) -> str:
     """Compare a ZFS volume with its copies. The guest may have moved to another node after the backup was made."""
-    own = pool_of(facts, node.name)
+    own = pool_of(cluster, node.name)
     if own is None or dataset not in own.datasets:
         return f"the ZFS pools of {node.name} could not be read"
     snapshots = own.snapshots.get(dataset, ())
     was_replicated = any(snapshot.name.startswith("__replicate_") for snapshot in snapshots)
     if not (targets or was_replicated):
         return ""
-    members = {member.name: member for member in facts.quorate_nodes}
-    names = facts.names
+    members = {member.name: member for member in cluster.quorate_nodes}
+    names = cluster.names
     receivers = [names.in_inventory(name) for name in targets]
-    required = receivers or [peer.name for peer in facts.membership.peers]
+    required = receivers or [peer.name for peer in cluster.membership.peers]
     has_copy = False
     for name in sorted({*required, *members} - {node.name}):
-        pool = pool_of(facts, name) if name in members else None
+        pool = pool_of(cluster, name) if name in members else None
         if pool is None:
             has_no_zfs = name in members and members[name].lacks_zfs
             if name in receivers or (name in required and not has_no_zfs):

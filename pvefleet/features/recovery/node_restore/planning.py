@@ -110,20 +110,20 @@ class Accepted:
 
 def _may_release(situation: Situation, guest: PlacedGuest, accepted: Accepted, *, is_later: bool) -> bool:
     """Check whether the run includes a guest. With *is_later*, its disks can be verified only during the run."""
-    facts, comparison = situation.facts, situation.comparison
+    cluster, comparison = situation.facts, situation.comparison
     found = comparison.of(guest.vmid)
     if any(discrepancy.kind is Difference.SECOND_INSTANCE for discrepancy in found):
         return False
     if guest.vmid in accepted.guests:
         return is_later or guest.node == situation.node.name
     # The backups of a rebuilt cluster are compared by a run of its own, once all nodes and storages are back.
-    if situation.mode is Mode.REBUILD or (situation.backup and is_from_rebuild(facts, guest.vmid)):
+    if situation.mode is Mode.REBUILD or (situation.backup and is_from_rebuild(cluster, guest.vmid)):
         return False
-    if is_later and not is_from_rebuild(facts, guest.vmid):
+    if is_later and not is_from_rebuild(cluster, guest.vmid):
         return not any(discrepancy.cluster for discrepancy in found)
     return (is_later or guest.node == situation.node.name) and not (
-        disk_problem(facts, facts.node(guest.node), guest.vmid, comparison)
-        or open_doubt(facts, guest.vmid, comparison, accepted.doubts)
+        disk_problem(cluster, cluster.node(guest.node), guest.vmid, comparison)
+        or open_doubt(cluster, guest.vmid, comparison, accepted.doubts)
     )
 
 
@@ -223,11 +223,11 @@ def _unrecorded(situation: Situation) -> tuple[int, ...]:
 
 def _settled(situation: Situation) -> tuple[int, ...]:
     """Return the recorded VMIDs that have no data any more, or have their configuration and are owed no start."""
-    facts = situation.facts
-    pending = {*_unconfigured(situation), *owed_starts(facts).or_else(())}
+    cluster = situation.facts
+    pending = {*_unconfigured(situation), *owed_starts(cluster).or_else(())}
     if situation.comparison.doubts:
-        pending.update(owed_without_config(facts))
-    recorded = recorded_starts(facts).or_else({}).values()
+        pending.update(owed_without_config(cluster))
+    recorded = recorded_starts(cluster).or_else({}).values()
     return tuple(sorted({entry.vmid for entry in recorded if entry.event == WITHOUT_CONFIG} - pending))
 
 

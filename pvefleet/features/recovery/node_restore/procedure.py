@@ -120,9 +120,9 @@ class RestoreNode(Procedure[RestorePremise]):
     def confirmation(self, premise: RestorePremise | None) -> Confirmation:  # noqa: ARG002
         return Confirmation(f"restore {self.node}" if self.backup else "")
 
-    def situation(self, facts: Cluster) -> Situation:
-        """Return what *facts* mean for this restore."""
-        situation = Situation(facts, self.node, self.inputs, nics=self.nics, keep_network=self.keep_network)
+    def situation(self, cluster: Cluster) -> Situation:
+        """Return what *cluster* means for this restore."""
+        situation = Situation(cluster, self.node, self.inputs, nics=self.nics, keep_network=self.keep_network)
         if situation.is_fresh and not self.backup:
             raise UsageError(
                 f"{self.node} is a fresh installation, so a backup is required",
@@ -132,8 +132,8 @@ class RestoreNode(Procedure[RestorePremise]):
             raise Refused(f"cannot restore {self.node}: {unread}", hint=suggest(TaskCall("cluster.check")))
         return situation
 
-    def findings(self, facts: Cluster) -> Iterator[Finding]:
-        situation = self.situation(facts)
+    def findings(self, cluster: Cluster) -> Iterator[Finding]:
+        situation = self.situation(cluster)
         added = guests_to_add(situation, self.guests) if self.backup else ()
         if self.backup:
             yield from restore_findings(situation, stated_off=self.off, added=added)
@@ -142,11 +142,11 @@ class RestoreNode(Procedure[RestorePremise]):
                 yield missing_options_finding(vmid, names)
         comparison = situation.comparison
         for vmid, problem in unverified_guests(situation).items():
-            yield way_forward.held_guest_finding(facts, comparison, vmid, problem)
+            yield way_forward.held_guest_finding(cluster, comparison, vmid, problem)
         if not self.backup and situation.has_quorum:
-            yield from way_forward.unconfigured_findings(facts, comparison)
-            if any(is_from_rebuild(facts, vmid) for vmid in situation.owners):
-                yield from way_forward.unread_findings(facts, comparison)
+            yield from way_forward.unconfigured_findings(cluster, comparison)
+            if any(is_from_rebuild(cluster, vmid) for vmid in situation.owners):
+                yield from way_forward.unread_findings(cluster, comparison)
         yield from self._import_findings(situation)
 
     def _import_findings(self, situation: Situation) -> Iterator[Finding]:
@@ -167,8 +167,8 @@ class RestoreNode(Procedure[RestorePremise]):
             frozenset(int(subject) for code, _, subject in risks if code == GUEST_OPTIONS_MISSING),
         )
 
-    def premise(self, facts: Cluster) -> RestorePremise:
-        situation = self.situation(facts)
+    def premise(self, cluster: Cluster) -> RestorePremise:
+        situation = self.situation(cluster)
         premise = build_premise(situation, self.guests, self._accepted)
         if premise.mode is not Mode.FINISH or premise.added or premise.finishing or premise.guests:
             return premise
@@ -182,10 +182,12 @@ class RestoreNode(Procedure[RestorePremise]):
                 ),
             )
         if self.backup:
-            has_holds = any(awaits_verification(facts, vmid) for vmid in situation.owners)
+            has_holds = any(awaits_verification(cluster, vmid) for vmid in situation.owners)
             hint: Fix = (suggest(TaskCall("node.restore", self.node)),) if has_holds else ()
         else:
-            hint = way_forward.first_action(facts, situation.comparison, node=self.node, accepted=self._accepted.doubts)
+            hint = way_forward.first_action(
+                cluster, situation.comparison, node=self.node, accepted=self._accepted.doubts
+            )
         raise NothingToDo(f"{self.node} has no held guest that can be released", hint=hint)
 
     def lanes(self, premise: RestorePremise) -> Iterator[Lane]:
@@ -202,7 +204,7 @@ class RestoreNode(Procedure[RestorePremise]):
         for job in premise.jobs:
             yield replication_jobs.enable_lane(self.node, job)
 
-    def impact(self, premise: RestorePremise, facts: Cluster) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: RestorePremise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
         lines = []
         if premise.mode is Mode.REBUILD:
             lines.append(f"all of /etc/pve returns to its state of {self.backup}; later changes are lost")
@@ -250,9 +252,9 @@ class RestoreNode(Procedure[RestorePremise]):
             yield pvefleet_step("run", again, condition="If quorum returns in another way")
 
 
-def _guest_advice(premise: RestorePremise, facts: Cluster, name: str) -> Iterator[NextStep]:
+def _guest_advice(premise: RestorePremise, cluster: Cluster, name: str) -> Iterator[NextStep]:
     """Yield what to do about the replication jobs and the guests that the restore has disabled or held."""
-    node = facts.node(name)
+    node = cluster.node(name)
     config, held = node.replication_jobs.or_none, node[HELD_GUESTS].or_none
     enabled = {job.id for job in config.jobs if not job.disabled} if config else set()
     if disabled := [job for job in premise.jobs if job not in enabled]:
@@ -272,7 +274,7 @@ def _guest_advice(premise: RestorePremise, facts: Cluster, name: str) -> Iterato
         yield remark(f"Released {format_vmids(released)}")
     if stopped := [vmid for vmid, _ in premise.starts if vmid in released]:
         yield pvefleet_step("Start the guests that start at boot", TaskCall("guest.start", selector_for(stopped)))
-    kept = [vmid for vmid in sorted(held) if awaits_verification(facts, vmid)]
+    kept = [vmid for vmid in sorted(held) if awaits_verification(cluster, vmid)]
     if premise.unconfigured:
         yield remark(f"Without a configuration: {format_vmids(premise.unconfigured)}")
     if premise.will_have_quorum and (kept or premise.unconfigured or premise.mode is Mode.REBUILD):

@@ -24,33 +24,33 @@ COMPARISON_READS = hold.READS | {REPLICATION, REPLICATION_CONFIG, GUEST_CONFIGS,
 _TIMEOUT = 30.0
 
 
-def have_state(facts: Cluster, *, node: str, jobs: Sequence[str], disabled: bool) -> Verdict:
+def have_state(cluster: Cluster, *, node: str, jobs: Sequence[str], disabled: bool) -> Verdict:
     """Check that *node* shows all these jobs as disabled, or all as enabled."""
-    config = facts.node(node).replication_jobs.value
+    config = cluster.node(node).replication_jobs.value
     others = [job.id for job in config.jobs if job.id in jobs and job.disabled != disabled]
     state = "enabled" if disabled else "disabled"
     return unmet(f"replication job {listed(others)} is still {state}") if others else MET
 
 
-def is_safe_to_enable(facts: Cluster, *, job: str) -> Verdict:
-    """Check that a run of *job* would destroy nothing on its target. *facts* must hold COMPARISON_READS."""
-    view, held = facts.replication, held_guests(facts).or_none
+def is_safe_to_enable(cluster: Cluster, *, job: str) -> Verdict:
+    """Check that a run of *job* would destroy nothing on its target. The facts must hold COMPARISON_READS."""
+    view, held = cluster.replication, held_guests(cluster).or_none
     entry = view.jobs_by_id.get(job)
     if entry is None or held is None:
         return unmet("the job or the held guests could not be read")
     vmid, source, target = entry.guest, view.node_of(entry.guest), entry.target
     if vmid in held or source == target:
         return unmet(f"guest {vmid} is held, or has moved to {target}")
-    if unavailable := unavailable_for_guest(facts, target, vmid):
+    if unavailable := unavailable_for_guest(cluster, target, vmid):
         return unmet(unavailable.explanation)
-    unreplicated = target_only_data(facts, job, source=source, target=target)
+    unreplicated = target_only_data(cluster, job, source=source, target=target)
     if unreplicated is None:
         return unmet(f"the volumes of guest {vmid} could not be compared")
     return unmet(f"{target} has data of guest {vmid} that {source} lacks") if unreplicated else MET
 
 
-def _stays_disabled(facts: Cluster, *, job: str) -> Verdict:
-    verdict = is_safe_to_enable(facts, job=job)
+def _stays_disabled(cluster: Cluster, *, job: str) -> Verdict:
+    verdict = is_safe_to_enable(cluster, job=job)
     return Verdict(not verdict.met, verdict.why)
 
 

@@ -108,10 +108,10 @@ class Situation:
     """The answers that the pre-checks and the premise share. Raises Refused if the node could not be read."""
 
     def __init__(
-        self, facts: Cluster, name: str, inputs: Inputs, *, nics: Mapping[str, str], keep_network: bool
+        self, cluster: Cluster, name: str, inputs: Inputs, *, nics: Mapping[str, str], keep_network: bool
     ) -> None:
-        self.facts, self.inputs, self.backup = facts, inputs, inputs.backup
-        self.node = facts.node(name)
+        self.facts, self.inputs, self.backup = cluster, inputs, inputs.backup
+        self.node = cluster.node(name)
         self._nics, self._keep_network = nics, keep_network
         if self.node.error is not None:
             raise Refused(

@@ -60,18 +60,18 @@ _READS = frozenset({RESTORE_STATE, TASKS})
 _SHORT_TIMEOUT, _LONG_TIMEOUT = 30.0, 300.0
 
 
-def has_stage(facts: Cluster, *, node: str, stages: Sequence[str], attempt: str = "") -> Verdict:
+def has_stage(cluster: Cluster, *, node: str, stages: Sequence[str], attempt: str = "") -> Verdict:
     """Check that *node* has recorded one of *stages*; for this *attempt*, if it is given."""
-    state = state_of(facts.node(node))
+    state = state_of(cluster.node(node))
     if state is None:
         return unmet(f"{node} could not be read")
     is_complete = attempt in ("", state.attempt) and not state.stages.isdisjoint(stages)
     return MET if is_complete else unmet(f"{node} has not completed this step")
 
 
-def is_staged(facts: Cluster, *, node: str, attempt: str, wanted: bool = True) -> Verdict:
+def is_staged(cluster: Cluster, *, node: str, attempt: str, wanted: bool = True) -> Verdict:
     """Check that the files of this attempt are on *node* or, unless *wanted*, that they are not."""
-    state = state_of(facts.node(node))
+    state = state_of(cluster.node(node))
     if state is None:
         return unmet(f"{node} could not be read")
     is_there = state.has_payload and state.attempt == attempt
@@ -80,21 +80,21 @@ def is_staged(facts: Cluster, *, node: str, attempt: str, wanted: bool = True) -
     )
 
 
-def _has_backup(_facts: Cluster) -> Verdict:
+def _has_backup(_cluster: Cluster) -> Verdict:
     return failed_permanently(
         f"the backup was not copied to the node yet; run {PROGRAM} run.clean, then node.restore again"
     )
 
 
-def is_old_node_absent(facts: Cluster, *, node: str) -> Verdict:
+def is_old_node_absent(cluster: Cluster, *, node: str) -> Verdict:
     """Check that no member sees the old node."""
-    signs = membership_signs(facts, node)
+    signs = membership_signs(cluster, node)
     return failed_permanently(f"the old {node} shows a sign of life: {signs[0]}") if signs else MET
 
 
-def is_source_unchanged(facts: Cluster, *, source: str, fingerprint: str) -> Verdict:
+def is_source_unchanged(cluster: Cluster, *, source: str, fingerprint: str) -> Verdict:
     """Check that the member still runs with the corosync.conf and authkey that the node gets."""
-    member = facts.node(source)
+    member = cluster.node(source)
     if not member.quorum.is_read or not member.conf_cluster_file.is_read:
         return unmet(f"corosync or pmxcfs on {source} does not respond")
     if identity_of(member) != fingerprint:
@@ -104,9 +104,9 @@ def is_source_unchanged(facts: Cluster, *, source: str, fingerprint: str) -> Ver
     return MET
 
 
-def is_no_member_left(facts: Cluster, *, peers: Sequence[str], must_respond: Sequence[str]) -> Verdict:
+def is_no_member_left(cluster: Cluster, *, peers: Sequence[str], must_respond: Sequence[str]) -> Verdict:
     """Check that every other node is still a fresh installation, or still silent if it was confirmed off."""
-    for peer in (facts.node(name) for name in peers):
+    for peer in (cluster.node(name) for name in peers):
         if peer.responded and not is_empty_and_alone(peer):
             return unmet(f"{peer.name} is running, and may have a newer /etc/pve")
         if has_ssh_responded(peer) or (not peer.responded and peer.name in must_respond):
@@ -114,11 +114,11 @@ def is_no_member_left(facts: Cluster, *, peers: Sequence[str], must_respond: Seq
     return MET
 
 
-def has_addresses(facts: Cluster, *, node: str, addresses: Sequence[str]) -> Verdict:
+def has_addresses(cluster: Cluster, *, node: str, addresses: Sequence[str]) -> Verdict:
     """Check that the network configuration is in effect."""
-    host = facts.node(node)
+    host = cluster.node(node)
     state = state_of(host)
-    is_idle = detached_tasks.is_not_running(facts, node=node, task="restore-network").met
+    is_idle = detached_tasks.is_not_running(cluster, node=node, task="restore-network").met
     if state and "network-reverted" in state.stages and is_idle:
         why = f"{node} has reverted the network configuration, because it was not confirmed in time"
         return Verdict(False, why, final=True, needs_second_poll=True)
@@ -127,38 +127,38 @@ def has_addresses(facts: Cluster, *, node: str, addresses: Sequence[str]) -> Ver
     return unmet(f"{node} does not have the address {listed(missing)}; {hint}") if missing else MET
 
 
-def is_running_with_cluster(facts: Cluster, *, node: str, source: str, is_clustered: bool) -> Verdict:
+def is_running_with_cluster(cluster: Cluster, *, node: str, source: str, is_clustered: bool) -> Verdict:
     """Check that pmxcfs runs on *node* and, if it joins *source*, that it has adopted that member's /etc/pve."""
-    host = facts.node(node)
+    host = cluster.node(node)
     if not host.known_guests.is_read or (is_clustered and not host.quorum.is_read):
         return unmet(f"pmxcfs or corosync is not running on {node} yet")
     if not source:
         return MET
-    if source not in facts.membership.seen_by(node):
+    if source not in cluster.membership.seen_by(node):
         return unmet(f"{source} does not see {node} as a corosync member")
-    has_synced = host.fingerprint == facts.node(source).fingerprint
+    has_synced = host.fingerprint == cluster.node(source).fingerprint
     return MET if has_synced else unmet(f"{node} has not received /etc/pve from {source} yet")
 
 
-def has_guests(facts: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
+def has_guests(cluster: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
     """Check that these guests exist, on whichever node."""
-    missing = sorted(set(vmids) - {guest.vmid for guest in facts.node(node).known_guests.or_else(())})
+    missing = sorted(set(vmids) - {guest.vmid for guest in cluster.node(node).known_guests.or_else(())})
     return unmet(f"the cluster does not have {format_vmids(missing)}") if missing else MET
 
 
-def are_disks_verified(facts: Cluster, *, guest: PlacedGuest, accepted_doubts: Collection[str] = ()) -> Verdict:
+def are_disks_verified(cluster: Cluster, *, guest: PlacedGuest, accepted_doubts: Collection[str] = ()) -> Verdict:
     """Check that the guest may be released."""
-    comparison = compare_with_config(facts)
-    problem = disks.disk_problem(facts, facts.node(guest.node), guest.vmid, comparison)
-    problem = problem or disks.open_doubt(facts, guest.vmid, comparison, accepted_doubts)
+    comparison = compare_with_config(cluster)
+    problem = disks.disk_problem(cluster, cluster.node(guest.node), guest.vmid, comparison)
+    problem = problem or disks.open_doubt(cluster, guest.vmid, comparison, accepted_doubts)
     return unmet(problem) if problem else MET
 
 
-def _stays_held(facts: Cluster, *, guest: PlacedGuest, verified: Check) -> Verdict:
-    held = facts.node(guest.node)[HELD_GUESTS].or_none
+def _stays_held(cluster: Cluster, *, guest: PlacedGuest, verified: Check) -> Verdict:
+    held = cluster.node(guest.node)[HELD_GUESTS].or_none
     if held is not None and guest.vmid not in held:
         return Verdict(True, "it is not held")
-    verdict = verified(facts)
+    verdict = verified(cluster)
     return Verdict(not verdict.met, verdict.why)
 
 
@@ -374,10 +374,10 @@ class RestoreSteps:
         )
 
 
-def _has_succeeded_or_was_completed(facts: Cluster, *, task: Check, result: tuple[Check, ...]) -> Verdict:
+def _has_succeeded_or_was_completed(cluster: Cluster, *, task: Check, result: tuple[Check, ...]) -> Verdict:
     """Check *task*, but ignore its failure once the operator has brought about the *result*."""
-    verdict = task(facts)
-    return MET if verdict.final and first_unmet(result, facts).met else verdict
+    verdict = task(cluster)
+    return MET if verdict.final and first_unmet(result, cluster).met else verdict
 
 
 def _finish(node: str) -> ActionStep:

@@ -32,53 +32,53 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 
 
-def held_guest_finding(facts: Cluster, comparison: Comparison, vmid: int, problem: str) -> Finding:
+def held_guest_finding(cluster: Cluster, comparison: Comparison, vmid: int, problem: str) -> Finding:
     """Return the finding for a guest that stays held because of *problem*."""
     evidence = [found.description for found in comparison.of(vmid) if found.description != problem]
     finding = DISKS_NOT_VERIFIED.finding(str(vmid), f"guest {vmid} stays held: {problem}", evidence)
-    fix = _fix_for_guest(facts, comparison, vmid)
+    fix = _fix_for_guest(cluster, comparison, vmid)
     if fix and fix[0].kind is NextStepKind.MANUAL and all(found.volume for found in comparison.of(vmid)):
         keep = accept_step(f"{DISKS_NOT_VERIFIED}:{vmid}", condition="If the configured disks are the current ones")
         fix = (*fix[:-1], keep, fix[-1])
     return finding.with_advice(fix) if fix else finding
 
 
-def unconfigured_findings(facts: Cluster, comparison: Comparison) -> list[Finding]:
+def unconfigured_findings(cluster: Cluster, comparison: Comparison) -> list[Finding]:
     """Return a finding for each VMID that has volumes or backups, but has lost its configuration."""
-    guests = facts.guests_by_vmid
-    findings = (data_finding(facts, comparison, vmid) for vmid in comparison.by_vmid if vmid not in guests)
+    guests = cluster.guests_by_vmid
+    findings = (data_finding(cluster, comparison, vmid) for vmid in comparison.by_vmid if vmid not in guests)
     return list(filter(None, findings))
 
 
-def unread_findings(facts: Cluster, comparison: Comparison) -> Iterator[Finding]:
+def unread_findings(cluster: Cluster, comparison: Comparison) -> Iterator[Finding]:
     """Yield a risk that can be accepted for each node, storage or standby that could not be compared."""
     yield from doubt_findings(comparison.doubts)
-    yield from standby.unread_findings(facts)
+    yield from standby.unread_findings(cluster)
 
 
-def _fix_for_guest(facts: Cluster, comparison: Comparison, vmid: int) -> Fix:
+def _fix_for_guest(cluster: Cluster, comparison: Comparison, vmid: int) -> Fix:
     """Return the way to the guest's newest data; no steps if only the operator can judge its disks."""
-    guest, instances = facts.guests_by_vmid.get(vmid), comparison.instances.get(vmid, ())
+    guest, instances = cluster.guests_by_vmid.get(vmid), comparison.instances.get(vmid, ())
     members = [instance.node for instance in instances if not instance.is_outside]
-    if guest and is_from_rebuild(facts, vmid) and len(instances) == len(members) == 1 and guest.node not in members:
+    if guest and is_from_rebuild(cluster, vmid) and len(instances) == len(members) == 1 and guest.node not in members:
         # The guest has migrated since the backup, and has kept running.
-        return move_config(facts, guest, members[0])
-    causes = (*standby.start_findings(facts, (vmid,)), *discrepancy_findings(facts, comparison, (vmid,)))
+        return move_config(cluster, guest, members[0])
+    causes = (*standby.start_findings(cluster, (vmid,)), *discrepancy_findings(cluster, comparison, (vmid,)))
     if cause := next((finding for finding in causes if str(vmid) in (finding.subject, *finding.affected)), None):
         return cause.advice
-    return _fix_for_lost_disks(facts, comparison, guest) if guest and disks.are_all_lost(facts, guest) else ()
+    return _fix_for_lost_disks(cluster, comparison, guest) if guest and disks.are_all_lost(cluster, guest) else ()
 
 
-def _fix_for_lost_disks(facts: Cluster, comparison: Comparison, guest: Guest) -> Fix:
-    vmid, backups = guest.vmid, listed_backups(facts)
+def _fix_for_lost_disks(cluster: Cluster, comparison: Comparison, guest: Guest) -> Fix:
+    vmid, backups = guest.vmid, listed_backups(cluster)
     taken = next((point.taken for point in backups.by_vmid.get(vmid, ()) if point.is_usable), 0)
     replica = max(comparison.volumes.get(vmid, ()), key=lambda volume: volume.replicated_at, default=None)
     if replica and replica.replicated_at > taken:
         command = TaskCall("guest.switchover --guests", vmid, "--to", replica.node)
         text = "Start the guest from its replica, which is newer than any backup"
-        return (_unless_destroyed(facts, (vmid,), pvefleet_step(text, command)),)
+        return (_unless_destroyed(cluster, (vmid,), pvefleet_step(text, command)),)
     if taken:
-        return (_restore_step(facts, (vmid,)),)
+        return (_restore_step(cluster, (vmid,)),)
     return (
         remark(f"No backup of guest {vmid} was found"),
         manual_step(f"destroy the guest, or end its hold with guest.start {vmid} --discard", condition="If it is lost"),
@@ -86,41 +86,43 @@ def _fix_for_lost_disks(facts: Cluster, comparison: Comparison, guest: Guest) ->
     )
 
 
-def _restore_step(facts: Cluster, vmids: Collection[int]) -> NextStep:
+def _restore_step(cluster: Cluster, vmids: Collection[int]) -> NextStep:
     command = TaskCall("guest.restore", selector_for(vmids), "--held")
-    return _unless_destroyed(facts, vmids, pvefleet_step("Restore from the newest backup", command))
+    return _unless_destroyed(cluster, vmids, pvefleet_step("Restore from the newest backup", command))
 
 
-def _unless_destroyed(facts: Cluster, vmids: Collection[int], step: NextStep) -> NextStep:
-    if not any(is_from_rebuild(facts, vmid) for vmid in vmids):
+def _unless_destroyed(cluster: Cluster, vmids: Collection[int], step: NextStep) -> NextStep:
+    if not any(is_from_rebuild(cluster, vmid) for vmid in vmids):
         return step
     return replace(step, text=step.text[0].lower() + step.text[1:], condition=NOT_DESTROYED)
 
 
-def first_action(facts: Cluster, comparison: Comparison, *, node: str, accepted: Collection[str]) -> Fix:
+def first_action(cluster: Cluster, comparison: Comparison, *, node: str, accepted: Collection[str]) -> Fix:
     """Return what to do after *node* has no guest left to release; no steps if nothing remains on any node.
 
     Every node orders the held guests alike, so that the advice never goes back and forth. Whatever needs no decision
     comes first, and a guest without a configuration before the others.
     """
-    members = {member.name: member for member in facts.quorate_nodes or facts.responding_nodes}
-    holds, guests = held_guests(facts).value, facts.guests_by_vmid
+    members = {member.name: member for member in cluster.quorate_nodes or cluster.responding_nodes}
+    holds, guests = held_guests(cluster).value, cluster.guests_by_vmid
     held = [
         guest
         for vmid, hold in sorted(holds.items())
         if (guest := guests.get(vmid))
         and guest.node in members
-        and (awaits_verification(facts, vmid) or (hold.released and not hold.site and guest.node == node))
+        and (awaits_verification(cluster, vmid) or (hold.released and not hold.site and guest.node == node))
     ]
-    problems = {guest.vmid: disks.disk_problem(facts, members[guest.node], guest.vmid, comparison) for guest in held}
-    findings = unconfigured_findings(facts, comparison)
-    findings += (held_guest_finding(facts, comparison, vmid, problem) for vmid, problem in problems.items() if problem)
+    problems = {guest.vmid: disks.disk_problem(cluster, members[guest.node], guest.vmid, comparison) for guest in held}
+    findings = unconfigured_findings(cluster, comparison)
+    findings += (
+        held_guest_finding(cluster, comparison, vmid, problem) for vmid, problem in problems.items() if problem
+    )
     incomplete = {
-        vmid: names for vmid, problem in problems.items() if not problem and (names := missing_options(facts, vmid))
+        vmid: names for vmid, problem in problems.items() if not problem and (names := missing_options(cluster, vmid))
     }
     findings += (missing_options_finding(vmid, names) for vmid, names in incomplete.items())
-    unread = [finding for finding in unread_findings(facts, comparison) if finding.subject not in accepted]
-    if unread and any(is_from_rebuild(facts, guest.vmid) for guest in held):
+    unread = [finding for finding in unread_findings(cluster, comparison) if finding.subject not in accepted]
+    if unread and any(is_from_rebuild(cluster, guest.vmid) for guest in held):
         return next_steps(unread[0].advice, unread[0].code)
     verified = (guest for guest in held if not problems[guest.vmid] and guest.vmid not in incomplete)
     if ready := next((guest.node for guest in verified if guest.node != node), ""):
@@ -129,8 +131,8 @@ def first_action(facts: Cluster, comparison: Comparison, *, node: str, accepted:
     if first is None:
         return ()
     advice = {int(finding.subject): finding.advice for finding in findings}
-    lost = [vmid for vmid, fix in advice.items() if fix == (_restore_step(facts, (vmid,)),)]
-    return next_steps((_restore_step(facts, lost),) if int(first.subject) in lost else first.advice, first.code)
+    lost = [vmid for vmid, fix in advice.items() if fix == (_restore_step(cluster, (vmid,)),)]
+    return next_steps((_restore_step(cluster, lost),) if int(first.subject) in lost else first.advice, first.code)
 
 
 def _needs_decision(finding: Finding) -> bool:
