@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING, Any
 
 from pvefleet.facts.cluster_facts import NodeFacts
@@ -64,7 +65,9 @@ class ClusterNode(NodeFacts):
     @property
     def own_vmids(self) -> Seen[frozenset[int]]:
         """The guests that the node's copy of /etc/pve assigns to the node itself."""
-        return self.known_guests.map(lambda guests: frozenset(g.vmid for g in guests if g.node == self.pve_name))
+        return self.known_guests.map(
+            lambda guests: frozenset(guest.vmid for guest in guests if guest.node == self.pve_name)
+        )
 
     @property
     def own_configs(self) -> Seen[dict[int, GuestConf | None]]:
@@ -81,6 +84,17 @@ class ClusterNode(NodeFacts):
     def watchdog(self) -> Seen[Watchdog]:
         """The watchdog with which HA fences the node."""
         return self[HA].watchdog
+
+    @property
+    def outgoing_migrations(self) -> Seen[dict[int, float]]:
+        """For how many seconds each guest has been migrating from this node.
+
+        A task that a power failure has ended stays in the list of tasks until the next task starts, and is left out.
+        """
+        ha, uptime = self[HA], self.machine.map(lambda machine: machine.uptime).or_else(inf)
+        return ha.moving.map(
+            lambda tasks: {task.vmid: ha.clock - task.since for task in tasks if ha.clock - task.since <= uptime}
+        )
 
     @property
     def hardware(self) -> Seen[HostResources]:

@@ -66,14 +66,11 @@ def migration_sources(cluster: Cluster) -> Iterator[tuple[str, str]]:
     corosync restarts. This also affects the target node, but the task list names only the source.
     """
     for node in cluster.responding_nodes:
-        migrations = node[HA].moving if node.has(HA) else None
-        if migrations is None or (migrations.problem and migrations.kind is not ProblemKind.ABSENT):
+        migrations = node.outgoing_migrations
+        if migrations.problem and migrations.kind is not ProblemKind.ABSENT:
             yield node.name, f"could not determine whether guests are being migrated from {node.name}"
             continue
-        # A task that was ended by a power failure stays in the list until the next task starts.
-        booted = node[HA].clock - node.machine.value.uptime if node.has(HA) and node.machine.or_none else 0.0
-        guests = [str(migration.vmid) for migration in migrations.value if migration.since >= booted]
-        if guests:
+        if guests := list(map(str, migrations.value)):
             subject = f"guest {guests[0]} is" if len(guests) == 1 else f"guests {', '.join(guests)} are"
             yield node.name, f"{subject} being migrated from {node.name}"
 

@@ -11,11 +11,12 @@ from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.engine.commands import Command
 from pvefleet.engine.repeated_failures import is_same_error
 from pvefleet.engine.steps import ActionStep, Step, commands_of
-from pvefleet.facts.guests.configs import GUEST_CONFIGS, ConfigFile
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests.guest import Guest
 from pvefleet.model.runs.detached_tasks import task_on
 
 _UNIT = re.compile(r"\bsystemctl (?:-\S+ )*(?:(?:try-)?(?:reload-or-)?(?:re)?start|reload|stop) (?:-\S+ )*([\w@.-]+)")
@@ -56,11 +57,10 @@ def failing_object(cluster: Cluster, step: Step, reason: str) -> tuple[Failure, 
     errors = (reason, *native_output(cluster, step))
     failure, tasks = Failure(ObjectKind.NODE, "", step_nodes(step, reason, names), errors), tuple[GuestTask, ...]()
     if guest := _failed_guest(cluster, step, reason):
-        node, config = guest
-        tasks = _tasks_with_error(cluster, node, config.vmid, errors)
-        kind = ObjectKind.CONTAINER if config.type == "lxc" else ObjectKind.VM
+        tasks = _tasks_with_error(cluster, guest.node, guest.vmid, errors)
+        kind = ObjectKind.CONTAINER if guest.type == "lxc" else ObjectKind.VM
         targets = (word for command in commands_of(step) for word in command.argv[1:] if word in names)
-        failure = Failure(kind, str(config.vmid), tuple(dict.fromkeys((node, *targets))), errors, _uses(config))
+        failure = Failure(kind, str(guest.vmid), tuple(dict.fromkeys((guest.node, *targets))), errors, _uses(guest))
     elif unit := next(filter(None, (_UNIT.search(command.shown) for command in commands_of(step))), None):
         return replace(failure, kind=ObjectKind.SERVICE, name=unit[1].removesuffix(".service")), ()
     if len(failure.nodes) == 2 and guest and _LOGIN.search(reason):
@@ -77,23 +77,17 @@ def _vmids(step: Step) -> list[int]:
     return list(dict.fromkeys((*(target.vmid for target in step.targets), *diagnosed)))
 
 
-def _failed_guest(cluster: Cluster, step: Step, reason: str) -> tuple[str, ConfigFile] | None:
-    """Return the node and the configuration of the step's only guest, or of its first failed guest."""
+def _failed_guest(cluster: Cluster, step: Step, reason: str) -> Guest | None:
+    """Return the step's only guest, or its first failed guest."""
     vmids = _vmids(step)
     if len(vmids) > 1:
         arguments = {word for command in commands_of(step) if _output(cluster, command) for word in command.argv}
         vmids = [vmid for vmid in vmids if str(vmid) in (arguments or _words(reason))]
-    aliases = {node.expected_name: node.name for node in cluster.nodes}
-    for node in cluster.responding_nodes if vmids else ():
-        configs = node[GUEST_CONFIGS].files.or_none
-        for config in configs.files if configs else ():
-            if config.vmid == vmids[0]:
-                return aliases.get(config.node, config.node), config
-    return None
+    return cluster.guests_by_vmid.get(vmids[0]) if vmids else None
 
 
-def _uses(config: ConfigFile) -> tuple[str, ...]:
-    values = (value for _, value in config.conf.options) if config.conf else ()
+def _uses(guest: Guest) -> tuple[str, ...]:
+    values = (value for _, value in guest.conf.options) if guest.conf else ()
     return tuple(dict.fromkeys(match[1] or match[2] for value in values if (match := _DEPENDENCY.search(value))))
 
 

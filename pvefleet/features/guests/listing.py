@@ -150,7 +150,7 @@ def matching_outside_guests(
 
 def selector_scope(cluster: Cluster, inventory: GuestInventory) -> SelectorScope:
     """Return what a selector can refer to: the guests, and all node and pool names."""
-    nodes = [(node.pve_name, node.name) for node in cluster.nodes]
+    nodes = list(cluster.names.inventory_names.items())
     nodes += [(peer.name, peer.name) for peer in cluster.membership.peers]
     nodes += [(guest.node, guest.node) for guest in inventory.guests]
     nodes += [(node.name, node.name) for node in cluster.nodes]

@@ -116,8 +116,7 @@ def was_restored_from(cluster: Cluster, vmid: int, node: str) -> bool:
     entry = _record(cluster, OWED_STARTS).or_else({}).get(vmid)
     if entry is None or not entry.is_restored:
         return False
-    is_home = any((other.name, other.pve_name) == (node, entry.home) for other in cluster.nodes)
-    return is_home and not _is_gone(cluster, entry)
+    return cluster.names.cluster_names.get(node) == entry.home and not _is_gone(cluster, entry)
 
 
 def left_volumes(cluster: Cluster, vmid: int, node: str) -> tuple[str, ...]:
@@ -192,7 +191,7 @@ def _is_past(cluster: Cluster, start: OwedStart) -> bool:
     A failover records the start before it makes it. Only a failback removes that record, and a migration does not.
     """
     guest = with_advice_facts(cluster).guests_by_vmid.get(start.vmid) if start.by == "guest.failover" else None
-    if guest is None or any(node.name == guest.node and node.pve_name == start.target for node in cluster.nodes):
+    if guest is None or cluster.names.cluster_names.get(guest.node) == start.target:
         return False
     return any(history.complete_since > start.since for _, _, history in _task_histories(cluster))
 

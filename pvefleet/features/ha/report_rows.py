@@ -7,7 +7,6 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from parsers.ha_resources_cfg import HaResource
 from parsers.manager_status import ServiceStatus
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.ha.report import (
     Compliance,
     HaGroupRow,
@@ -120,10 +119,9 @@ def _display_state(view: HaModel, sid: str, resource: HaResource | None, service
 def _moving_seconds(cluster: Cluster) -> dict[tuple[str, int], float]:
     """Return how long each migration has been running, by source node and VMID."""
     return {
-        (node.name, migration.vmid): node[HA].clock - migration.since
+        (node.name, vmid): seconds
         for node in cluster.responding_nodes
-        if node[HA].moving.or_none
-        for migration in node[HA].moving.value
+        for vmid, seconds in node.outgoing_migrations.or_else({}).items()
     }
 
 

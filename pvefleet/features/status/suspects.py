@@ -9,7 +9,6 @@ from dataclasses import replace
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.finding import Finding
 from pvefleet.core.native_errors import first_specific_error
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.node_logins import NODE_LOGINS
 from pvefleet.facts.pve.ssh_journal import SSH_JOURNAL
@@ -52,9 +51,7 @@ def _pve_names(cluster: Cluster, names: Sequence[str]) -> list[str]:
 
 
 def _used_by_guest(cluster: Cluster, vmid: str) -> Iterator[str]:
-    listings = (node[GUEST_CONFIGS].files.or_none for node in cluster.responding_nodes if node.has(GUEST_CONFIGS))
-    files = (file for listing in listings if listing for file in listing.files)
-    conf = next((file.conf for file in files if str(file.vmid) == vmid and file.conf), None)
+    conf = next((guest.conf for guest in cluster.guests if str(guest.vmid) == vmid), None)
     for _, value in conf.options if conf else ():
         yield from (storage or bridge for storage, bridge in _STORAGE_OR_BRIDGE.findall(value))
         yield from _PATH.findall(value.partition(",")[0])
