@@ -1,7 +1,7 @@
 """The comments of HA resources, rules, groups and replication jobs, which plans and run journals must not contain.
 
 A comment may hold a password. Settings therefore have a placeholder instead, and the node that runs a command saves or
-inserts the text (``node_runtime/comments.py``). This source is also sent to the nodes.
+inserts the text (``core/node_runtime/comments.py``). This source is also sent to the nodes.
 """
 
 from __future__ import annotations

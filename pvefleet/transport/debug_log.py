@@ -20,7 +20,7 @@ from pvefleet.core.node import CommandResult
 T = TypeVar("T")
 
 _LOGGER = logging.getLogger("pvefleet")
-_PLUMBING = ("pvefleet.transport.", "pvefleet.core.")
+_PLUMBING = ("pvefleet.transport.", "pvefleet.cli.fleet", "pvefleet.core.")
 """Modules that only pass a command on, and so do not identify it."""
 
 
@@ -59,7 +59,8 @@ def _caller() -> str:
         frame = frame.f_back
     if frame is None or (module := frame.f_globals.get("__name__", "")) == "threading":
         return ""
-    return f" [{module.removeprefix('pvefleet.')}.{frame.f_code.co_qualname.partition('.<')[0]}]"
+    module = module.removeprefix("pvefleet.").removeprefix("features.")
+    return f" [{module}.{frame.f_code.co_qualname.partition('.<')[0]}]"
 
 
 def _one_line(text: str) -> str:

@@ -29,7 +29,7 @@ Paragraph = Sequence[tuple[str, str]]
 def changing_scripts() -> list[str]:
     """Return the product's ``.sh`` files that may change something."""
     names = (path.relative_to(_PRODUCT).as_posix() for path in _PRODUCT.rglob("*.sh"))
-    return sorted(name for name in names if not name.startswith(_CHANGE_NOTHING))
+    return sorted(name for name in names if not (name.startswith(_CHANGE_NOTHING) or "/sources/" in name))
 
 
 def load_script(name: str) -> str:
