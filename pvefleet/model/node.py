@@ -9,7 +9,7 @@ from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.guests.room import ROOM, STORAGE_STATES
+from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.storage.zfs import ZFS
@@ -104,7 +104,7 @@ class ClusterNode(NodeFacts):
     @property
     def storage_states(self) -> Seen[tuple[StorageStatus, ...]]:
         """The state and the usage of each storage on this node."""
-        return self[STORAGE_STATES] if self.has(STORAGE_STATES) and not self.has(ROOM) else self[ROOM].storages
+        return self[ROOM].storages
 
     @property
     def free_space(self) -> Seen[dict[str, int]]:
