@@ -66,8 +66,8 @@ def blocked_move_findings(blocked: Sequence[Guest], lost: frozenset[str]) -> Ite
     for node in sorted({guest.node for guest in blocked}):
         names = abbreviate_names([sid_of(guest) for guest in blocked if guest.node == node])
         move = "failover" if node in lost else "migration"
-        task = f"runbook.drill --lost {node}" if node in lost else f"node.drain {node} --plan"
-        fix = (pvefleet_step("Show the fix for each guest", TaskCall(task)),)
+        call = TaskCall("runbook.drill --lost", node) if node in lost else TaskCall("node.drain", node, "--plan")
+        fix = (pvefleet_step("Show the fix for each guest", call),)
         yield GUESTS_WITHOUT_NODE.finding(node, f"a manual {move} of {names} from {node} would be blocked", fix=fix)
 
 

@@ -363,7 +363,7 @@ class Reboot(Procedure[Premise]):
         was_blocked = outcome.state is RunState.CLEANED and Phase.REFUSED in outcome.phases.values()
         continues = was_blocked or (outcome.failed and len(remaining) < len(drains))
         if remaining and (continues or len(remaining) < len(drains)):
-            command = TaskCall("node.reboot", *(*remaining, *self._flags()))
+            command = TaskCall("node.reboot", *remaining, *self._flags())
             how = "If you abort the run, continue with" if outcome.is_open else "Continue with"
             yield pvefleet_step(f"some nodes were not rebooted. {how}", command)
             yield from (suggest(command),) if continues else ()

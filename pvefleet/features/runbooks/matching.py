@@ -128,4 +128,4 @@ def run_command_line(
         for part in ("--set", assignment(setting))
     )
     accepts = (part for risk in accept for part in ("--accept", risk))
-    return TaskCall("runbook.run", *(runbook.name, *set_options, *accepts))
+    return TaskCall("runbook.run", runbook.name, *set_options, *accepts)

@@ -218,7 +218,7 @@ def _stage(kind: HaStageKind, task: str, name: str, options: Mapping[str, str | 
     arguments = [name] if name else [given[0][1]]
     for option, value in given if name else given[1:]:
         arguments += [f"--{option.replace('_', '-')}", *([value] if value else [])]
-    return HaStage(kind, task, name, tuple(given), TaskCall("", *[task, *arguments]))
+    return HaStage(kind, task, name, tuple(given), TaskCall(task, *arguments))
 
 
 def _vmids(guests: Sequence[Guest]) -> str:

@@ -174,8 +174,8 @@ def missing_base_volumes(cluster: Cluster, place: JobPlace) -> Iterator[Obstacle
         # A promoted clone has taken over the snapshot of its base.
         if base not in target.datasets and any(found.name == "__base__" for found in source.snapshots.get(base, ())):
             job = next((job.id for job in view.jobs if (job.guest, job.target) == (template, place.target)), "")
-            task = f"replication.run {job}" if job else f"replication.create {template} {place.target}"
-            fix = (pvefleet_step(f"Replicate template {template} first, or make a full clone", TaskCall(task)),)
+            call = TaskCall("replication.run", job) if job else TaskCall("replication.create", template, place.target)
+            fix = (pvefleet_step(f"Replicate template {template} first, or make a full clone", call),)
             yield Obstacle(f"{volume} is a linked clone, and {place.target} lacks its base volume", fix=fix)
 
 
