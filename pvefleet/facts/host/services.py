@@ -1,4 +1,4 @@
-"""What systemd reports about the services of Proxmox VE, and the end of the journals of those that are down.
+"""What systemd reports about the services of Proxmox VE, and the end of the journal of each stopped service.
 
 The states take one ``systemctl`` call for each poll. A healthy node starts no program for the journals: systemd keeps a
 link in /run/systemd/units for each unit from its start until it has stopped or failed.
