@@ -18,7 +18,6 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.formatting import count, in_parentheses, listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import planning, run_report, runs
-from pvefleet.engine.fired_timers import closing_fix
 from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.object_states import runs_on_any_node
@@ -26,6 +25,7 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import PlanReport, RunState
 from pvefleet.engine.review import Review
 from pvefleet.engine.targets import Access, Target
+from pvefleet.model.runs.fired_timers import closing_fix
 from pvefleet.transport.environment import Environment
 
 _VERBS = {RunState.DONE: "resume", RunState.UNDONE: "undo", RunState.CLEANED: "abort"}

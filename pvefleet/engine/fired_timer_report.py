@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from pvefleet.engine.fired_timers import closing_fix, describe_fired_timers, has_replaced_step
 from pvefleet.engine.lanes import Lane, actions_of
 from pvefleet.engine.reports.runs import CLOSED, RunReport
 from pvefleet.facts.runs.held_run import FiredTimer
+from pvefleet.model.runs.fired_timers import closing_fix, describe_fired_timers, has_replaced_step
 
 _CLOSING_TASKS = frozenset({"run.resume", "run.undo", "run.clean"})
 

@@ -33,7 +33,7 @@ record_fired() {{
 """
 """Defines ``record_fired PATH STEP OUTCOME``, which also records the epoch of the lease.
 
-STEP is the ID of the step that would have cancelled the timer. ``engine/fired_timers.py`` lists the outcomes.
+STEP is the ID of the step that would have cancelled the timer. ``model/runs/fired_timers.py`` lists the outcomes.
 """
 
 _REVERT_AND_RECORD = f"""\

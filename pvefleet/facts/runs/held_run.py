@@ -31,7 +31,7 @@ class FiredTimer:
 
     Attributes:
         step: the ID of the step that would have cancelled the timer.
-        outcome: what the timer has done, as a key of the table in ``engine/fired_timers.py``.
+        outcome: what the timer has done, as a key of the table in ``model/runs/fired_timers.py``.
         epoch: the epoch of the lease when the timer fired; 0 if the lease was free.
     """
 

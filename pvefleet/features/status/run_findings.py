@@ -10,9 +10,9 @@ from pvefleet.core.findings.runs import RUN_IN_PROGRESS, RUN_UNFINISHED, STALE_L
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.formatting import span
 from pvefleet.core.task_call import TaskCall
-from pvefleet.engine.fired_timers import closing_fix, describe_fired_timers
 from pvefleet.facts.runs.held_run import RUNS, HeldRun
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.runs.fired_timers import closing_fix, describe_fired_timers
 from pvefleet.model.runs.open_run import abort_after_rescue, abort_step, is_left_over, lost_holders, resume_after_fix
 
 _STOPPED = {"stopped": "stopped midway", "stuck": "failed midway", "paused": "is paused"}

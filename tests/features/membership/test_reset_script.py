@@ -12,9 +12,9 @@ import pytest
 
 from pvefleet.engine import detached
 from pvefleet.engine.commands import REFUSED
-from pvefleet.engine.fired_timers import describe_fired_timers
 from pvefleet.facts.runs.held_run import read_fired_timer
 from pvefleet.features.membership.reset import start_reset
+from pvefleet.model.runs.fired_timers import describe_fired_timers
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 _SHIMS = {
