@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import dataclass, field
 
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
+from pvefleet.core.task_call import TaskCall
 from pvefleet.features.runbooks.runbook import DEFAULT_STEP_TIMEOUT
+
+PROGRAMS = ("fab", "pvefleet")
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,3 +170,9 @@ class FilledRunbook:
     steps: tuple[FilledStep, ...]
     then: str = ""
     prerequisites: tuple[str, ...] = ()
+
+    @property
+    def next_command(self) -> str:
+        """The command *then*, as a call if it runs pvefleet."""
+        program = next((name for name in (PROGRAM, *PROGRAMS) if self.then.startswith(f"{name} ")), "")
+        return TaskCall("", *shlex.split(self.then.removeprefix(program))) if program else self.then

@@ -17,8 +17,8 @@ from pvefleet.cli.child_commands import ChildCommands
 from pvefleet.cli.fleet import Fleet
 from pvefleet.cli.scope import CLUSTER_VARIABLE
 from pvefleet.core.errors import Refused
-from pvefleet.features.runbooks.filled import FilledStep
-from pvefleet.features.runbooks.filling import NATIVE_LINE, PROGRAMS
+from pvefleet.features.runbooks.filled import PROGRAMS, FilledStep
+from pvefleet.features.runbooks.filling import NATIVE_LINE
 from pvefleet.transport.environment import Environment
 from pvefleet.transport.inventory import load_inventory
 from pvefleet.transport.paths import project_root

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -11,11 +10,11 @@ from typing import Any
 from pvefleet.core.errors import UsageError
 from pvefleet.core.findings.catalogue import CATALOGUE
 from pvefleet.core.inventory import NodeEntry
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.core.task_traits import traits_of
 from pvefleet.features.runbooks.checks import CHECK
 from pvefleet.features.runbooks.filled import FilledRunbook, FilledStep, NativeCommand, split_cluster_option
-from pvefleet.features.runbooks.filling import PROGRAMS, applies_to_cluster, fill_runbook, templates_for
+from pvefleet.features.runbooks.filling import applies_to_cluster, fill_runbook, templates_for
 from pvefleet.features.runbooks.parameters import resolve_parameters
 from pvefleet.features.runbooks.runbook import Parameter, ParameterKind, Piece, Runbook, RunbookError, WrittenStep
 from pvefleet.features.runbooks.templates import lines_with_quoted_values
@@ -124,9 +123,8 @@ def command_errors(
     filled: FilledRunbook, parse_options: OptionParser, nodes: Collection[str], guests: Collection[str] | None = None
 ) -> Iterator[str]:
     """Yield an error for each unknown task, option, node or guest in the steps. Words in capitals are placeholders."""
-    program = next((name for name in (PROGRAM, *PROGRAMS) if filled.then.startswith(f"{name} ")), "")
-    then = tuple(shlex.split(filled.then.removeprefix(program)))
-    last = FilledStep("", "next", pvefleet=(then,) if program else ())
+    then = filled.next_command
+    last = FilledStep("", "next", pvefleet=(then.arguments,) if isinstance(then, TaskCall) else ())
     for step in (*filled.steps, last):
         named_nodes = [command.node for command in _native_commands(step)]
         named_guests = [number for command in _native_commands(step) for number in _NATIVE_GUEST.findall(command.line)]

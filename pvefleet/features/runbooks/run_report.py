@@ -81,7 +81,7 @@ def run_report(run: KnownRun, *, offered_confirmation: str = "", blocking_run: s
     current = next(
         ((step, shown) for step, shown in zip(filled.steps, steps, strict=True) if shown.phase not in PASSED), None
     )
-    next_steps = run_next(filled.then) if run_state is RunState.DONE else ()
+    next_steps = run_next(filled.next_command) if run_state is RunState.DONE else ()
     if run_state not in CLOSED:
         next_steps = tuple(_next_steps(header.id, current, offered_confirmation, blocking_run, run.entries))
     return RunReport(
