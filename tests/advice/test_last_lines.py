@@ -14,7 +14,7 @@ from tests.core.findings.change_cases.failover import lost_guest, unreplicated_d
 
 pytestmark = pytest.mark.slow
 
-ENABLE = "pvefleet replication.enable 120-0"
+ENABLE = "fab replication.enable 120-0"
 ACCEPT = f"{ENABLE} --accept JOB-E-0005:120-0=REASON"
 
 

@@ -25,7 +25,7 @@ from tests.support.advice_rules.recorder import check_last_line, expect_violatio
 from tests.support.report_output import present
 
 ACCEPTS = "fab replication.enable 100-0 --accept JOB-E-0005:100-0=REASON"
-CONFIRMS = "fab guest.stop 100 --confirm 'cut power to 100'"
+CONFIRMS = TaskCall("guest.stop 100 --confirm", "cut power to 100")
 PLAN = PlanReport("lab", "guest.stop", (), (), (), (), "cut power to 100")
 RUN = RunReport("r", "lab", "guest.stop", RunState.STOPPED, "me", "", ())
 
@@ -98,6 +98,8 @@ def test_rules_detect_a_finding_whose_acceptance_reaches_the_last_line(monkeypat
         DATA_LOSS_EXCEEDS_RPO.finding("100", "too old", lost="pve02")
         present(explain_code(DATA_LOSS_EXCEEDS_RPO.code), out=io.StringIO())
 
+    (undeclared,) = (found for found in violations if "does not declare the risk" in found)
+    violations.remove(undeclared)
     assert sorted(found.partition(": the last line accepts a risk")[0] for found in violations) == [
         "ExplainReport",
         "FOV-W-0010",

@@ -125,6 +125,8 @@ IO_MODULES = frozenset(
         "agent.alerts.settings_file",
         "agent.alerts.shared_state",
         "agent.single_file",
+        "anonymize.outputs",
+        "certificates.sources.certificates",
         "recovery.backup.archive",
         "recovery.backup.encryption",
         "status.acceptance_backend",

@@ -16,7 +16,7 @@ from pvefleet.features.wizards import cluster_plan, ha_checks
 
 
 def marked_messages() -> set[str]:
-    return {str(found[2]) for found in extract_from_dir(LOCALE.parents[1], method_map=[("**.py", "python")])}
+    return {str(found[2]) for found in extract_from_dir(LOCALE.parents[2], method_map=[("**.py", "python")])}
 
 
 def wizard_finding_messages() -> set[str]:

@@ -66,7 +66,7 @@ def test_a_sign_of_life_while_the_question_is_open_refuses_the_failover(site):
 
 def test_without_a_terminal_the_last_line_works_once_its_placeholder_is_replaced(site):
     code, lines = site.screen(FAILOVER)
-    command = lines[-1][lines[-1].index("pvefleet guest.failover") :]
+    command = lines[-1][lines[-1].index("fab guest.failover") :]
 
     assert code == 3
     assert site.screen(command)[0] == 2

@@ -216,7 +216,7 @@ def test_abort_advises_a_failover_only_from_a_node_that_is_confirmed_down(tmp_pa
         return cluster.model.facts(*reads)
 
     assert rescue_command(observe, ["pve01", "pve02"], down=["pve02"]) == failover_command("pve02")
-    assert rescue_command(observe, ["pve01", "pve02"], down=[]) == ""
+    assert rescue_command(observe, ["pve01", "pve02"], down=[]) is None
 
 
 def test_failover_leaves_the_lease_to_a_run_whose_process_is_alive(tmp_path: Path) -> None:

@@ -53,7 +53,7 @@ def test_an_unreachable_bmc_alone_does_not_confirm_the_node_down(site, answers):
 @pytest.mark.parametrize("command", [PLAIN, PLAIN.replace("--off ", "--off="), FAILOVER])
 def test_a_script_is_refused_and_its_last_line_works_once_the_placeholder_is_replaced(site, command):
     code, lines = site.screen(command)
-    advised = lines[-1][lines[-1].index("pvefleet guest.failover") :]
+    advised = lines[-1][lines[-1].index("fab guest.failover") :]
 
     assert (code, site.model.owner(VM), advised.count("--off")) == (3, "pve03", 1)
     assert CAUTION in " ".join(" ".join(lines).split())

@@ -39,7 +39,7 @@ _OPTIONS_WITH_VALUE = {"-k", "-s", "-n"}
 _RUNS_ON_NODE = re.compile(r"_program\.py|_on_node\.py|emergency/(job|guest_stopper)")
 _STARTS_PROCESS = re.compile(r"\b_?(run|start|check_output|Popen)$")
 _PYTHON = re.compile(r"\s*import \w")
-_WITHOUT_SHELL = ("findings/", "views/", "runbooks/grammar.py")
+_WITHOUT_SHELL = ("core/findings/", "cli/views/", "features/runbooks/grammar.py")
 """These modules only print commands, or have a vertical bar in their messages."""
 
 

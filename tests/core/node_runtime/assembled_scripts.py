@@ -20,7 +20,7 @@ from tests.gates.scenarios import SCENARIOS
 from tests.outputs.inventory import PRODUCT
 
 _LOOKS_LIKE_SHELL = re.compile(r'\$\(|"\$|\$\{|\$\?| \|\| | && |/dev/null|; then\b|; do(?! not)\b|>&2')
-_NOT_FOR_NODES = ("app/", "findings/", "views/")
+_NOT_FOR_NODES = ("cli/completion_scripts.py", "cli/guesses/", "cli/help/", "cli/views/", "core/findings/")
 """These packages only print commands, or complete them in the operator's own shell."""
 
 

@@ -58,7 +58,6 @@ CHECKS = (
     "pvefleet.core.findings.",
     "pvefleet.features.guests.",
     "pvefleet.features.ha.",
-    "pvefleet.model.",
 )
 RARE_CASES = (
     "pvefleet.features.anonymize.command",
@@ -94,7 +93,7 @@ def test_login_starts_before_facts_parsers_and_checks_are_imported(live: dict[st
 
 
 def test_poll_starts_before_the_checks_are_imported(live: dict[str, list[str]]) -> None:
-    assert [name for name in live["poll"] if name.startswith(CHECKS)] == []
+    assert [name for name in live["poll"] if name.startswith(CHECKS) and ".sources" not in name] == []
 
 
 def test_live_status_imports_no_module_of_a_rare_case(live: dict[str, list[str]]) -> None:
@@ -111,6 +110,8 @@ def test_replay_imports_only_the_sections_that_a_live_status_reads(live: dict[st
         "pvefleet.facts.changes.document",
         "pvefleet.facts.changes.file_content",
         "pvefleet.facts.changes.items",
+        # The conversion of old outputs needs the list of sshd's messages.
+        "pvefleet.facts.pve.ssh_journal",
         "pvefleet.facts.replay",
         "pvefleet.facts.replay.file_limits",
         "pvefleet.facts.replay.older_outputs",

@@ -13,7 +13,7 @@ from pvefleet.model.ha.state import build_ha_model
 from tests.support.in_memory.world import World
 from tests.support.random_ha_clusters import Case, ha_model_of
 
-GENUINE = Path(__file__).parents[2] / "ha/genuine_placements.json"
+GENUINE = Path(__file__).parents[2] / "features/ha/genuine_placements.json"
 
 
 def due_moves(case: Case) -> set[tuple[int, str]]:
