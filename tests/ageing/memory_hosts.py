@@ -18,7 +18,7 @@ from pathlib import Path
 from lab.database_faults import damage
 from lab.pve.cfs import CommandError
 from pvefleet.core.fingerprint import ClusterFingerprint
-from pvefleet.facts.backup.node_restore import ORIGIN
+from pvefleet.features.guests.sources.rebuild import ORIGIN
 from pvefleet.features.recovery.backup.contents import INTERFACES, Backup, BackupFile, HostFiles
 from pvefleet.features.recovery.database.swap_program import EXIT_UNCHANGED, SwapOrder, Unchanged
 from pvefleet.features.recovery.node_restore.node_program import DIRECTORY, Restore

@@ -21,8 +21,6 @@ from pvefleet.engine.statements import journaled_statements
 from pvefleet.engine.stopped_runs import has_held_up_rescue
 from pvefleet.facts.agent import alerts
 from pvefleet.facts.agent.black_box import LAST_HEALTHY
-from pvefleet.facts.backup import trials as restore_tests
-from pvefleet.facts.backup.node_restore import RESTORE_STATE
 from pvefleet.facts.backup.takeovers import TAKEOVERS
 from pvefleet.facts.changes.items import Value
 from pvefleet.facts.guests.held import HELD_GUESTS
@@ -38,7 +36,9 @@ from pvefleet.features.changes.sources import journal_on_node
 from pvefleet.features.cluster_power.emergency.record import RECORDS, read_records
 from pvefleet.features.cluster_power.emergency.restore import as_shutdown_premise
 from pvefleet.features.guests.backup import hold_program
+from pvefleet.features.guests.sources import trials as restore_tests
 from pvefleet.features.recovery.guest_restore.trial_host_program import Host
+from pvefleet.features.recovery.sources.node_restore import RESTORE_STATE
 from pvefleet.features.status.sources.backup_keys import BACKUP_KEYS
 from pvefleet.features.status.waivers_command import load_waivers
 from tests.released.reports import replay

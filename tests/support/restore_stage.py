@@ -6,8 +6,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from pvefleet.facts.backup.archive_configs import parse_archive_config
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
+from pvefleet.features.guests.sources.archive_configs import parse_archive_config
 from pvefleet.features.recovery.guest_restore import choice
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.features.recovery.guest_restore.procedure import RestoreGuests

@@ -8,11 +8,11 @@ from pvefleet.core.advice import NextStep, manual_step, pvefleet_step, remark, s
 from pvefleet.core.formatting import selector_for, span
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.black_box import BLACK_BOX
-from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.failover.decide import FailoverOptions
 from pvefleet.features.failover.starts import DEFAULT_START, StartPolicy, known_states
 from pvefleet.features.guests.backup.restore_points import restore_points
+from pvefleet.features.guests.sources.backups import BACKUPS
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
 

@@ -11,7 +11,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ceph import WRITES_BLOCKED
 from pvefleet.core.formatting import listed
 from pvefleet.core.storage.types import Backend, backend_of
-from pvefleet.facts.storage.full_ceph_pools import FULL_CEPH_POOLS
+from pvefleet.features.guests.sources.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 

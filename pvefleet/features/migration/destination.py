@@ -20,7 +20,6 @@ from pvefleet.core.findings.rescue import salvage_command
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
@@ -50,6 +49,7 @@ from pvefleet.features.guests.placement.target_node import TargetNode, target_no
 from pvefleet.features.guests.placement.volume_fit import cloud_init_images, misplaced_disks
 from pvefleet.features.guests.replicas.jobs import quorate_view
 from pvefleet.features.guests.replicas.state import replica_of
+from pvefleet.features.guests.sources.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.features.guests.steps import guest_lanes
 from pvefleet.features.guests.steps.copy_estimate import estimate_copy
 from pvefleet.features.guests.steps.downtime import CopyEstimate

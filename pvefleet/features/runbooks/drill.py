@@ -22,8 +22,6 @@ from pvefleet.core.findings.restore_tests import LAST_RESTORE_TEST_FAILED
 from pvefleet.core.formatting import duration, span
 from pvefleet.core.storage.types import is_sharing_unknown
 from pvefleet.facts.agent.black_box import BLACK_BOX
-from pvefleet.facts.backup.backups import BACKUPS
-from pvefleet.facts.backup.trials import RESTORE_TESTS, TrialOutcome, TrialResult
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
@@ -45,6 +43,8 @@ from pvefleet.features.guests.placement.node_fit import can_recover
 from pvefleet.features.guests.placement.target_node import TargetNode, target_node
 from pvefleet.features.guests.provider_findings import explain_lost_quorum, lost_storage_findings
 from pvefleet.features.guests.providers import current_providers, keeps_quorum, outage_of
+from pvefleet.features.guests.sources.backups import BACKUPS
+from pvefleet.features.guests.sources.trials import RESTORE_TESTS, TrialOutcome, TrialResult
 from pvefleet.features.ha.forecast import OutcomeKind
 from pvefleet.features.ha.manual_moves import undecided_targets
 from pvefleet.features.ha.rule_request import sid_of

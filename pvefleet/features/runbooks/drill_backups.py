@@ -9,10 +9,10 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
 from pvefleet.core.storage.types import is_shared
-from pvefleet.facts.backup.backups import BACKUPS, RestorePoint, Verification
 from pvefleet.features.failover.forecast import start_obstacles
 from pvefleet.features.guests.backup.backups import disks_outside_backup, job_coverage, newest_backups
 from pvefleet.features.guests.placement.fit import Need
+from pvefleet.features.guests.sources.backups import BACKUPS, RestorePoint, Verification
 from pvefleet.features.runbooks.drill_providers import StorageLoss
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest

@@ -17,8 +17,8 @@ from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import journal_copies
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
-from pvefleet.facts.backup.trials import RESTORE_TESTS
 from pvefleet.facts.section import Section
+from pvefleet.features.guests.sources.trials import RESTORE_TESTS
 from pvefleet.features.recovery.guest_restore.choice import Choice
 from pvefleet.features.recovery.guest_restore.choice_command import find_backups
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions

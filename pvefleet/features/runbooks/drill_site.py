@@ -16,12 +16,12 @@ from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.findings.kind import Kind, PlaceholderValue
 from pvefleet.core.formatting import listed
 from pvefleet.core.objectives import GuestObjectives
-from pvefleet.facts.backup.backups import RESTORE_POINTS
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.features.guests.backup.restore_points import restore_points
 from pvefleet.features.guests.backup.restore_tests import last_test_of_config
 from pvefleet.features.guests.placement.node_fit import can_start
 from pvefleet.features.guests.placement.target_node import target_node
+from pvefleet.features.guests.sources.backups import RESTORE_POINTS
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.features.recovery.guest_restore import originals
 from pvefleet.features.recovery.guest_restore.choice import Choice, ChosenBackup, newest_points

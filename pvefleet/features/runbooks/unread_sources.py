@@ -14,7 +14,6 @@ from typing import Any
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.findings.runbooks import RUNBOOK_SAFETY_SOURCE_UNREAD, RUNBOOK_SOURCE_UNREAD
-from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.facts.backup.takeovers import TAKEOVERS
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
@@ -25,6 +24,7 @@ from pvefleet.facts.observation import NOT_KEPT, ProblemKind, Seen
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.storage.ceph import CEPH
 from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.features.guests.sources.backups import BACKUPS
 from pvefleet.features.runbooks.runbook import ParameterKind, Runbook
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState

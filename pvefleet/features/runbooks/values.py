@@ -8,12 +8,12 @@ from functools import cache, partial
 
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.storage.types import type_of
-from pvefleet.facts.backup.archive_configs import excluded_disks
 from pvefleet.features.failover.decide import decide_default_failover
 from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.guests.needs import needs_from_config
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.rescue import moved_guests
+from pvefleet.features.guests.sources.archive_configs import excluded_disks
 from pvefleet.features.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_rank, startup_of
 from pvefleet.features.guests.steps import import_commands
 from pvefleet.features.ha.rule_request import sid_of

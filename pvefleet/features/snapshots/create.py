@@ -29,11 +29,11 @@ from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import STORAGES
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
-from pvefleet.facts.storage.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.ceph_pools import full_pool_findings
 from pvefleet.features.guests.selection import SelectedGuests, require_guest_list, select_guests
+from pvefleet.features.guests.sources.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.features.guests.steps import guest_marks
 from pvefleet.features.guests.steps.diagnosis import guest_diagnosis
 from pvefleet.features.guests.steps.guest_lanes import READS, TASK_SECONDS, Limits, PlacedGuest, place_of

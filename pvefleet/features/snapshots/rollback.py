@@ -36,7 +36,6 @@ from pvefleet.facts.guests.transfers import TransferKind
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
-from pvefleet.facts.storage.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.backup.other_site import require_not_held
@@ -48,6 +47,7 @@ from pvefleet.features.guests.replicas.snapshot_disks import (
     jobs_of,
 )
 from pvefleet.features.guests.selection import select_single_guest
+from pvefleet.features.guests.sources.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.features.guests.steps import guest_marks, guest_state
 from pvefleet.features.guests.steps.diagnosis import guest_diagnosis
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS, READS, TASK_SECONDS, PlacedGuest

@@ -16,9 +16,6 @@ from pvefleet.core.findings.replication import NOT_REPLICATED
 from pvefleet.core.objectives import NO_OBJECTIVES, GuestObjectives
 from pvefleet.core.subject import normalize_subject
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.backup.backups import BACKUP_LIST
-from pvefleet.facts.backup.node_restore import REBUILD
-from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
@@ -33,13 +30,16 @@ from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.storage import RUN_STORAGE
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.ceph import CEPH
-from pvefleet.facts.storage.guest_volumes import GUEST_VOLUMES
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.certificates.checks import certificate_findings
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 from pvefleet.features.guests.comparison.findings import unexplained_data_findings
 from pvefleet.features.guests.findings import guest_findings
 from pvefleet.features.guests.placement.transfer_fit import transfer_network_findings
+from pvefleet.features.guests.sources.backups import BACKUP_LIST
+from pvefleet.features.guests.sources.bandwidth import BANDWIDTH_LIMITS
+from pvefleet.features.guests.sources.guest_volumes import GUEST_VOLUMES
+from pvefleet.features.guests.sources.rebuild import REBUILD
 from pvefleet.features.ha.best_practices import best_practice_findings
 from pvefleet.features.reporting.fields import common_fields, live_state_finding, sort_by_severity
 from pvefleet.features.status import alert_checks, host_health_checks, power_loss_checks

@@ -2,7 +2,6 @@
 
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.backup.takeovers import TAKEOVERS
-from pvefleet.facts.backup.trials import ACTIVE_RESTORE_TEST
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
@@ -20,6 +19,7 @@ from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.zfs_pools import POOL_STATES
 from pvefleet.features.diagnosis.sources.mounts import MOUNTS
+from pvefleet.features.guests.sources.trials import ACTIVE_RESTORE_TEST
 
 USAGE_SECTIONS = (ROOT_DISK, MEMORY_USAGE, STATISTICS)
 SERVICE_SECTIONS = (UNIT_STATES, UNIT_JOURNALS)

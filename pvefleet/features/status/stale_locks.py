@@ -10,12 +10,12 @@ from collections.abc import Collection, Iterator
 from dataclasses import replace
 
 from pvefleet.core.finding import Finding
-from pvefleet.facts.backup.trials import ACTIVE_RESTORE_TEST
 from pvefleet.facts.guests.listing import GUESTS, LockedGuest
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.features.guests.locks.findings import lock_findings
 from pvefleet.features.guests.locks.kinds import HIBERNATED
 from pvefleet.features.guests.real_state_findings import ha_resources
+from pvefleet.features.guests.sources.trials import ACTIVE_RESTORE_TEST
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
 from pvefleet.model.guests.guest import Guest, GuestState

@@ -8,9 +8,9 @@ import pytest
 
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
-from pvefleet.facts.backup.trials import ACTIVE_RESTORE_TEST, ActiveTrial
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Seen
+from pvefleet.features.guests.sources.trials import ACTIVE_RESTORE_TEST, ActiveTrial
 from pvefleet.features.status.check import check_report, checked_sections
 from pvefleet.features.status.reports import status_report
 from pvefleet.features.status.sections import STATUS_SECTIONS

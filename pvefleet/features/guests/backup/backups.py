@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from parsers.storage_cfg import Storage
-from pvefleet.facts.backup.archive_configs import excluded_disks
-from pvefleet.facts.backup.backups import BACKUP_LIST, BACKUPS, BackupScope, RestorePoint, Verification
 from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupAttempt, BackupJob
 from pvefleet.features.guests.backup.restore_points import ListingGap, RestorePoints, cluster_nodes, restore_points
+from pvefleet.features.guests.sources.archive_configs import excluded_disks
+from pvefleet.features.guests.sources.backups import BACKUP_LIST, BACKUPS, BackupScope, RestorePoint, Verification
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from pvefleet.facts.backup.backups import (
+from pvefleet.facts.observation import NOT_KEPT
+from pvefleet.features.guests.sources.backups import (
     RESTORE_POINTS,
     UNKNOWN_FINGERPRINT,
     BackupScope,
@@ -13,7 +14,6 @@ from pvefleet.facts.backup.backups import (
     RestorePoint,
     StorageListing,
 )
-from pvefleet.facts.observation import NOT_KEPT
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode

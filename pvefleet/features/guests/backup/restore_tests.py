@@ -8,7 +8,13 @@ from collections.abc import Iterator
 from parsers.guest_conf import GuestConf
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.restore_tests import TEST_GUEST_NOT_REMOVED
-from pvefleet.facts.backup.trials import ACTIVE_RESTORE_TEST, RESTORE_TESTS, TrialOutcome, TrialRecords, TrialResult
+from pvefleet.features.guests.sources.trials import (
+    ACTIVE_RESTORE_TEST,
+    RESTORE_TESTS,
+    TrialOutcome,
+    TrialRecords,
+    TrialResult,
+)
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest

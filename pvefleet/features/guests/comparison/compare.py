@@ -10,14 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
-from pvefleet.facts.backup.backups import BACKUP_LIST, RestorePoint
-from pvefleet.facts.backup.node_restore import REBUILD
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.section import Section
-from pvefleet.facts.storage.guest_volumes import GUEST_VOLUMES
 from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.comparison import disks
 from pvefleet.features.guests.comparison.model import Archives, Comparison, Difference, Discrepancy, Doubt, Instance
@@ -29,6 +26,9 @@ from pvefleet.features.guests.comparison.staleness import (
 )
 from pvefleet.features.guests.comparison.volumes import VolumeListing, list_volumes
 from pvefleet.features.guests.owed import held_guests
+from pvefleet.features.guests.sources.backups import BACKUP_LIST, RestorePoint
+from pvefleet.features.guests.sources.guest_volumes import GUEST_VOLUMES
+from pvefleet.features.guests.sources.rebuild import REBUILD
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.outside_hosts import STANDING_DESCRIPTIONS

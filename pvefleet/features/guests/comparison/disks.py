@@ -6,8 +6,6 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
-from pvefleet.facts.backup.archive_configs import ArchiveConfig, ArchiveDisk, DiskContent
-from pvefleet.facts.backup.backups import RestorePoint
 from pvefleet.features.guests.backup.restore_tests import guest_identity
 from pvefleet.features.guests.comparison.model import Difference, Discrepancy, GuestVolume
 from pvefleet.features.guests.comparison.staleness import (
@@ -17,6 +15,8 @@ from pvefleet.features.guests.comparison.staleness import (
     recent_rebuild,
 )
 from pvefleet.features.guests.comparison.volumes import VolumeKey, list_volumes, referenced_keys, volume_key
+from pvefleet.features.guests.sources.archive_configs import ArchiveConfig, ArchiveDisk, DiskContent
+from pvefleet.features.guests.sources.backups import RestorePoint
 from pvefleet.features.guests.volume_users import users_of
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
-from pvefleet.facts.backup.archive_configs import ArchiveConfig
 from pvefleet.facts.observation import Seen
+from pvefleet.features.guests.sources.archive_configs import ArchiveConfig
 
 Archives = Mapping[str, Seen[ArchiveConfig]]
 """The guest configuration inside each backup, by the backup's volume ID."""

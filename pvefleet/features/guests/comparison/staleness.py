@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from pvefleet.facts.backup.backups import BACKUP_LIST, RESTORE_POINTS, RestorePoint
-from pvefleet.facts.backup.node_restore import REBUILD, Rebuild
 from pvefleet.features.guests.backup.restore_points import RestorePoints, cluster_nodes, restore_points
 from pvefleet.features.guests.owed import held_guests
+from pvefleet.features.guests.sources.backups import BACKUP_LIST, RESTORE_POINTS, RestorePoint
+from pvefleet.features.guests.sources.rebuild import REBUILD, Rebuild
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 

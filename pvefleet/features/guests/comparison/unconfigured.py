@@ -12,9 +12,9 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.unexplained_data import DATA_WITHOUT_CONFIG
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.guests.owed_starts import OwedStart
-from pvefleet.facts.storage.guest_volumes import GUEST_VOLUMES
 from pvefleet.features.guests import owed
 from pvefleet.features.guests.comparison.staleness import is_recent
+from pvefleet.features.guests.sources.guest_volumes import GUEST_VOLUMES
 from pvefleet.model.cluster import Cluster
 
 _GIVE_UP = pvefleet_step(

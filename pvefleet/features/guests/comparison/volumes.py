@@ -11,10 +11,10 @@ from parsers.storage_cfg import Storage
 from pvefleet.core.storage.naming import format_of
 from pvefleet.core.storage.types import Backend, backend_of, content_key, is_local_zfs, is_option_on, is_shared
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.storage.guest_volumes import GUEST_VOLUMES
 from pvefleet.features.guests.backup.restore_points import cluster_nodes
 from pvefleet.features.guests.comparison.model import Doubt, GuestVolume
 from pvefleet.features.guests.replicas.state import replication_time_of
+from pvefleet.features.guests.sources.guest_volumes import GUEST_VOLUMES
 from pvefleet.features.guests.volume_users import disk_name
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster

@@ -8,11 +8,11 @@ from dataclasses import replace
 
 from parsers.storage_cfg import Storage
 from pvefleet.core.formatting import listed
-from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.features.guests.needs import Needs
 from pvefleet.features.guests.placement.migration_volumes import CopiedVolume, copied_volumes
 from pvefleet.features.guests.placement.node_fit import migrating_guest, needs_of
 from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, StorageMap
+from pvefleet.features.guests.sources.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.features.guests.steps.downtime import ASSUMED_RATE, LONG_SECONDS, CopyEstimate
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.model.cached_per_facts import cached_per_facts

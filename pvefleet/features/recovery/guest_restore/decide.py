@@ -15,7 +15,6 @@ from pvefleet.core.storage.types import is_local_zfs, is_shared
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.facts.backup import takeovers
-from pvefleet.facts.backup.archive_configs import ArchiveDisk, DiskContent
 from pvefleet.features.failover.starts import DEFAULT_START, forecast_states, is_wanted_running, known_states
 from pvefleet.features.guests import owed
 from pvefleet.features.guests.backup import hold, other_site, standby
@@ -23,6 +22,7 @@ from pvefleet.features.guests.needs import Needs, needs_from_config
 from pvefleet.features.guests.old_volumes import own_local_volumes
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.selector import named_vmids, parse
+from pvefleet.features.guests.sources.archive_configs import ArchiveDisk, DiskContent
 from pvefleet.features.guests.startup import start_rank
 from pvefleet.features.guests.storages import storages_of
 from pvefleet.features.recovery.guest_restore import checks, earlier_takeovers, originals, takeover

@@ -14,11 +14,11 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.state_machine import Phase
-from pvefleet.facts.backup.archive_configs import DiskContent
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.guests.backup.hold import KEEP_HA
 from pvefleet.features.guests.backup.other_site import site_held_for
+from pvefleet.features.guests.sources.archive_configs import DiskContent
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.guests.volume_users import search_command, volume_is_unreferenced

@@ -24,9 +24,7 @@ from pvefleet.core.formatting import listed, span
 from pvefleet.core.statements import off_option
 from pvefleet.core.storage.types import is_local_zfs
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.backup.archive_configs import DiskContent
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
-from pvefleet.facts.backup.node_restore import HELD_VOLUMES
 from pvefleet.features.failover.decide import cluster_time
 from pvefleet.features.guests.comparison.compare import compare_with_config
 from pvefleet.features.guests.comparison.disks import missing_disks
@@ -35,11 +33,13 @@ from pvefleet.features.guests.comparison.staleness import awaits_verification, i
 from pvefleet.features.guests.needs import needs_from_config
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.replicas.state import latest_common_snapshot
+from pvefleet.features.guests.sources.archive_configs import DiskContent
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.recovery.guest_restore import checks
 from pvefleet.features.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.features.recovery.guest_restore.premise import OldVolume
+from pvefleet.features.recovery.sources.node_restore import HELD_VOLUMES
 from pvefleet.features.snapshots.external_tools import SENDERS, tool_of_snapshot
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster

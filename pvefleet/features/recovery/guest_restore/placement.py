@@ -15,7 +15,6 @@ from pvefleet.core.findings.guest_restore import NO_TARGET, TARGET_STORAGE_FULL,
 from pvefleet.core.formatting import listed, size
 from pvefleet.core.storage.operations import allocates_thinly
 from pvefleet.core.storage.types import is_shared
-from pvefleet.facts.backup.archive_configs import ArchiveDisk, DiskContent
 from pvefleet.facts.storage.separate_storages import UNRESPONSIVE
 from pvefleet.features.failover.placement import PlacementTerms, place_guests
 from pvefleet.features.guests.ceph_pools import full_pools_by_storage
@@ -23,6 +22,7 @@ from pvefleet.features.guests.needs import Needs, needs_from_config
 from pvefleet.features.guests.placement.fit import Need
 from pvefleet.features.guests.placement.node_fit import can_start
 from pvefleet.features.guests.placement.target_node import target_node
+from pvefleet.features.guests.sources.archive_configs import ArchiveDisk, DiskContent
 from pvefleet.features.guests.storages import storages_of
 from pvefleet.features.recovery.guest_restore.checks import writable_nodes
 from pvefleet.features.recovery.guest_restore.choice import ChosenBackup

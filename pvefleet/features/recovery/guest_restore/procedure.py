@@ -23,9 +23,7 @@ from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
-from pvefleet.facts.backup.node_restore import HELD_VOLUMES
 from pvefleet.facts.backup.takeovers import TAKEOVERS
-from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
@@ -34,7 +32,6 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
-from pvefleet.facts.storage.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.failover.starts import all_labels
@@ -43,6 +40,8 @@ from pvefleet.features.guests import owed
 from pvefleet.features.guests.backup import hold, standby
 from pvefleet.features.guests.comparison import compare
 from pvefleet.features.guests.comparison.findings import data_finding
+from pvefleet.features.guests.sources.bandwidth import BANDWIDTH_LIMITS
+from pvefleet.features.guests.sources.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.copy_estimate import estimate_restore
 from pvefleet.features.guests.steps.downtime import LONG_SECONDS
@@ -53,6 +52,7 @@ from pvefleet.features.recovery.guest_restore.decide import Decision, decide_res
 from pvefleet.features.recovery.guest_restore.options import NAME, RestoreOptions, Start
 from pvefleet.features.recovery.guest_restore.premise import Premise, RestoredGuest
 from pvefleet.features.recovery.guest_restore.vmid_rules import unknown_rules_notes
+from pvefleet.features.recovery.sources.node_restore import HELD_VOLUMES
 from pvefleet.features.recovery.sources.vmid_rules import VMID_RULES
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import unresponsive_members

@@ -13,12 +13,12 @@ from pvefleet.core.findings.standby import SOURCE_BACKUPS_MISSING, SOURCE_GUESTS
 from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import Standby
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.backup.backups import RESTORE_POINTS
 from pvefleet.features.guests.backup.other_site import SiteGuests, link_of
 from pvefleet.features.guests.backup.restore_points import restore_points
 from pvefleet.features.guests.listing import selector_scope
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.selector import Candidate, SelectorScope, TermKind, parse, select
+from pvefleet.features.guests.sources.backups import RESTORE_POINTS
 from pvefleet.features.recovery.guest_restore.choice import points_of
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.model.cluster import Cluster

@@ -16,13 +16,13 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import Standby
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.commands import Command
-from pvefleet.facts.backup.archive_configs import ArchiveDisk
 from pvefleet.facts.backup.takeovers import DIRECTORY, Takeover
 from pvefleet.features.guests.backup import hold, other_site
 from pvefleet.features.guests.backup.other_site import SiteLink
 from pvefleet.features.guests.backup.restore_tests import guest_identity
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.placement.target_node import target_node
+from pvefleet.features.guests.sources.archive_configs import ArchiveDisk
 from pvefleet.features.recovery.guest_restore import checks, originals
 from pvefleet.features.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions

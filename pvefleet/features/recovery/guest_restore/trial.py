@@ -18,7 +18,6 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.steps import blocked_step
-from pvefleet.facts.backup.trials import RESTORE_TESTS, TrialOutcome, TrialResult
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -27,6 +26,7 @@ from pvefleet.facts.section import Reads
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.backup import hold
+from pvefleet.features.guests.sources.trials import RESTORE_TESTS, TrialOutcome, TrialResult
 from pvefleet.features.recovery.guest_restore import trial_steps
 from pvefleet.features.recovery.guest_restore.trial_config import TrialPlan
 from pvefleet.features.recovery.guest_restore.trial_decide import TrialDecision, TrialRequest, decide_tests

@@ -70,7 +70,7 @@ class TrialState:
 
 @dataclass(frozen=True)
 class Host:
-    """The node. *folder*, *records* and *unit* are those of ``facts/backup/trials.py``; *root* is for tests."""
+    """The node. *folder*, *records* and *unit* are those of ``guests/sources/trials.py``; *root* is for tests."""
 
     folder: Path
     records: Path

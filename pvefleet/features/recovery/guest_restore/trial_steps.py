@@ -12,7 +12,10 @@ from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine import detached
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
-from pvefleet.facts.backup.trials import (
+from pvefleet.facts.runs.detached import TASKS
+from pvefleet.facts.runs.detached import UNIT as TASK_UNIT
+from pvefleet.features.guest_power.checks import can_start_guests
+from pvefleet.features.guests.sources.trials import (
     ACTIVE_RESTORE_TEST,
     FOLDER,
     RECORDS,
@@ -22,9 +25,6 @@ from pvefleet.facts.backup.trials import (
     TrialOutcome,
     TrialResult,
 )
-from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.runs.detached import UNIT as TASK_UNIT
-from pvefleet.features.guest_power.checks import can_start_guests
 from pvefleet.features.recovery.guest_restore import trial_program
 from pvefleet.features.recovery.guest_restore.checks import is_online, is_owned_by
 from pvefleet.features.recovery.guest_restore.trial_config import TrialPlan

@@ -8,9 +8,9 @@ from collections.abc import Callable, Mapping
 from datetime import datetime
 from fnmatch import fnmatchcase
 
-from pvefleet.facts.backup.node_restore import ORIGIN
 from pvefleet.features.guests.backup import hold_program
 from pvefleet.features.guests.backup.etc_pve_on_node import split_snapshots
+from pvefleet.features.guests.sources.rebuild import ORIGIN
 from pvefleet.features.recovery.backup.contents import PVE, Backup
 
 _GUEST_CONFIG = re.compile(r"nodes/([^/]+)/(qemu-server|lxc)/([0-9]+)\.conf")

@@ -20,12 +20,12 @@ from pvefleet.core.finding import Severity
 from pvefleet.core.node import Node
 from pvefleet.core.remote_files import SINGLE_READ, run_script
 from pvefleet.engine.planning import decide_with_retry
-from pvefleet.facts.backup.node_restore import REBUILD
-from pvefleet.facts.storage.guest_volumes import GUEST_VOLUMES
 from pvefleet.features.access.trust.command import additional_keys
 from pvefleet.features.failover.command import listed_node
 from pvefleet.features.guests.comparison import compare
 from pvefleet.features.guests.comparison.staleness import recent_rebuild
+from pvefleet.features.guests.sources.guest_volumes import GUEST_VOLUMES
+from pvefleet.features.guests.sources.rebuild import REBUILD
 from pvefleet.features.recovery.backup.contents import BackupFile
 from pvefleet.features.recovery.backup.open_command import open_backup, passphrase_source
 from pvefleet.features.recovery.guest_restore.archive_command import read_archive_configs

@@ -6,7 +6,6 @@ from collections.abc import Collection, Sequence
 
 from parsers.storage_cfg import Storage
 from pvefleet.core.storage.types import is_local_zfs, type_of
-from pvefleet.facts.backup.node_restore import HELD_VOLUMES
 from pvefleet.facts.guests.held import HELD_GUESTS, HeldGuest
 from pvefleet.facts.guests.replica_files import REPLICA_FILES
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -14,6 +13,7 @@ from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.comparison import compare
 from pvefleet.features.guests.comparison.model import Comparison
 from pvefleet.features.guests.comparison.staleness import HOLDER, is_from_rebuild
+from pvefleet.features.recovery.sources.node_restore import HELD_VOLUMES
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.node import ClusterNode

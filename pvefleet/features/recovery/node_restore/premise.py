@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from pvefleet.core.node_runtime.programs import python_program
-from pvefleet.facts.backup.node_restore import ORIGIN
 from pvefleet.features.guests.comparison.staleness import HOLDER
+from pvefleet.features.guests.sources.rebuild import ORIGIN
 from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.features.recovery.backup.contents import PVE, BackupFile
 from pvefleet.features.recovery.backup.withheld import listing

@@ -21,7 +21,6 @@ from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Safe
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import ReinstalledHost, SpecialHosts
 from pvefleet.engine.state_machine import Phase
-from pvefleet.facts.backup.node_restore import DIRECTORY, RESTORE_STATE
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -47,6 +46,7 @@ from pvefleet.features.recovery.node_restore.planning import (
 from pvefleet.features.recovery.node_restore.premise import RestorePremise, payload
 from pvefleet.features.recovery.node_restore.situation import Inputs, Mode, Situation, state_of
 from pvefleet.features.recovery.node_restore.steps import STAGE_STEP, RestoreSteps, guest_lane, record_steps
+from pvefleet.features.recovery.sources.node_restore import DIRECTORY, RESTORE_STATE
 from pvefleet.model.cluster import Cluster
 
 _READS: Reads = disks.READS | standby.READS | {RESTORE_STATE, NETWORK, TASKS, HA}

@@ -16,7 +16,6 @@ from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import node_name
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.backup.node_restore import HELD_VOLUMES, RESTORE_STATE, RestoreState
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -28,6 +27,7 @@ from pvefleet.features.guests.comparison.model import Archives, Comparison
 from pvefleet.features.recovery.backup.contents import Backup, BackupFile, HostFiles
 from pvefleet.features.recovery.node_restore.cluster_files import guest_configs
 from pvefleet.features.recovery.node_restore.network import NetworkPlan, network_files, plan_network
+from pvefleet.features.recovery.sources.node_restore import HELD_VOLUMES, RESTORE_STATE, RestoreState
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import in_no_cluster, own_conf
 from pvefleet.model.node import ClusterNode

@@ -13,7 +13,6 @@ from pvefleet.engine.consequences import QuorumGain
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep, DecisionStep, OnResume, Revert, Step
-from pvefleet.facts.backup.node_restore import DIRECTORY, RESTORE_STATE
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.host.network import NETWORK
@@ -41,6 +40,7 @@ from pvefleet.features.recovery.node_restore.situation import (
     is_empty_and_alone,
     state_of,
 )
+from pvefleet.features.recovery.sources.node_restore import DIRECTORY, RESTORE_STATE
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
 from pvefleet.model.runs import detached_tasks

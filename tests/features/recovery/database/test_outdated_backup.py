@@ -10,9 +10,9 @@ import pytest
 
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.engine.reports.runs import RunState
-from pvefleet.facts.backup.node_restore import ORIGIN
 from pvefleet.facts.database.tree_program import GUEST_CONFIG
 from pvefleet.features.guests.comparison.compare import READS, compare_with_config
+from pvefleet.features.guests.sources.rebuild import ORIGIN
 from pvefleet.features.recovery.database import swap_program
 from pvefleet.features.recovery.database.decision import SourceRequest
 from pvefleet.features.recovery.database.repair import RepairDatabase

@@ -1,4 +1,4 @@
-"""The pools of the cluster's own Ceph that block writes. This needs only one of the queries of :mod:`.ceph`."""
+"""The pools of the cluster's own Ceph that block writes. This needs only one of the queries of CEPH."""
 
 from __future__ import annotations
 

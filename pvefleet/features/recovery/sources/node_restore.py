@@ -12,29 +12,9 @@ from pvefleet.facts.guests.held import RECORD
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source, from_json
+from pvefleet.features.guests.sources.rebuild import ORIGIN, ORIGIN_SOURCE
 
 DIRECTORY = "/var/lib/pvefleet/restore"
-ORIGIN = "pvefleet-restored-from"
-"""A file in /etc/pve with the fingerprint of the backup from which it was rebuilt. Its keys may be new since.
-
-The second line has the two times of :class:`Rebuild`. Releases up to 0.5.0 wrote only the first line.
-"""
-
-
-@dataclass(frozen=True, slots=True)
-class Rebuild:
-    """When /etc/pve was rebuilt from a backup, in seconds since the epoch. Both times are 0 if they were not recorded.
-
-    Attributes:
-        config_time: when the backup was made. /etc/pve lacks the changes between this time and *time*.
-    """
-
-    config_time: int = 0
-    time: int = 0
-
-    def has_missed(self, moment: int) -> bool:
-        """Return whether /etc/pve may lack what happened at *moment*."""
-        return not self.time or self.config_time < moment <= self.time
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +56,6 @@ echo
 echo
 [ ! -e {DIRECTORY}/state.json ] || cat {DIRECTORY}/state.json
 """
-_ORIGIN = f"[ ! -e /etc/pve/{ORIGIN} ] || cat /etc/pve/{ORIGIN}"
 
 _LIST_SECONDS = 60
 _VOLUMES = shell_script(__package__, "held_volumes.sh", RECORD=RECORD, LIST_SECONDS=_LIST_SECONDS)
@@ -84,13 +63,6 @@ _VOLUMES = shell_script(__package__, "held_volumes.sh", RECORD=RECORD, LIST_SECO
 
 def _first_line(text: str) -> str:
     return text.strip().partition("\n")[0]
-
-
-def _rebuild(text: str) -> Rebuild | None:
-    times = text.partition("\n")[2].split()
-    if len(times) not in (0, 2) or not all(map(str.isdecimal, times)):
-        raise ParseError(ORIGIN, "expected two times", line=2, excerpt=" ".join(times)[:80])
-    return Rebuild(*map(int, times)) if text.strip() else None
 
 
 def _parse_state(answers: Answers) -> Seen[RestoreState]:
@@ -124,18 +96,10 @@ def _volumes(text: str) -> VisibleVolumes:
     return VisibleVolumes(by_storage, frozenset(found["path"]))
 
 
-_ORIGIN_SOURCE = Source("restore-origin", _ORIGIN, 3, needs_pmxcfs=True, quick=True)
 RESTORE_STATE = ParsedSection(
-    "restore-state", (Source("restore-state", _STATE, 3, quick=True), _ORIGIN_SOURCE), _parse_state
+    "restore-state", (Source("restore-state", _STATE, 3, quick=True), ORIGIN_SOURCE), _parse_state
 )
 """The progress of ``node.restore`` on the node."""
-REBUILD = ParsedSection(
-    "rebuild",
-    (_ORIGIN_SOURCE,),
-    lambda answers: answers.read(_ORIGIN_SOURCE.name, f"/etc/pve/{ORIGIN}", _rebuild),
-    notes_only=True,
-)
-"""The last rebuild of /etc/pve from a backup; None without a problem if there was none."""
 HELD_VOLUMES = ParsedSection(
     "held-volumes",
     (Source("held-volumes", _VOLUMES, _LIST_SECONDS + 20, needs_pmxcfs=True),),

@@ -8,14 +8,18 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts.backup.archive_configs import (
+from pvefleet.facts.cluster import script_for_sections
+from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.facts.section import PollAnswers, Section
+from pvefleet.facts.sources import ParseCache, Source, scaled_timeout
+from pvefleet.features.guests.sources.archive_configs import (
     ArchiveConfig,
     DiskContent,
     archive_configs_source,
     parse_archive_config,
     parse_archive_configs,
 )
-from pvefleet.facts.backup.backups import (
+from pvefleet.features.guests.sources.backups import (
     RESTORE_POINTS,
     SERVER_LIST_SECONDS,
     SERVERS_LISTED_ONCE,
@@ -23,15 +27,11 @@ from pvefleet.facts.backup.backups import (
     Verification,
     server_snapshots_of,
 )
-from pvefleet.facts.cluster import script_for_sections
-from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.facts.section import PollAnswers, Section
-from pvefleet.facts.sources import ParseCache, Source, scaled_timeout
 from tests.support.local_sources import run_sources
 
 pytestmark = pytest.mark.clocked
 
-CAPTURES = Path(__file__).parents[2] / "lab/pve/fixtures/backup"
+CAPTURES = Path(__file__).parents[3] / "lab/pve/fixtures/backup"
 STORAGE_CFG = """\
 dir: local
 \tpath /var/lib/vz
