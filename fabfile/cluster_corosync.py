@@ -220,7 +220,7 @@ def compare(c):
     node, --alone shows only that node's version.
     Exit codes: 0 no loss, 4 warnings, 5 critical, 11 unreachable, 13 unparsable.
     """
-    from pvefleet.facts.database.contents import DATABASE
     from pvefleet.features.corosync.compare import compare_report
+    from pvefleet.features.corosync.sources.database import DATABASE
 
     return compare_report(c.fleet.facts(DATABASE))

@@ -1,4 +1,4 @@
-"""How much of a node's CPUs, memory, root disk and storages is in use.
+"""How much of a node's CPUs, root disk and storages is in use.
 
 ``pvesm status`` is slow and can hang, so the storages come from the statistics that pvestatd publishes every 10 s.
 """
@@ -82,15 +82,11 @@ _KEPT_SECONDS = 300
 
 def parse_root_disk(answers: Answers) -> Seen[RootDisk]:
     """Return the usage of the root file system."""
-    return answers.read("root-disk", "stat -f /", _root_disk)
+    return answers.read("root-disk", "stat -f /", read_disk_usage)
 
 
-def parse_log_disk(answers: Answers) -> Seen[RootDisk]:
-    """Return the usage of the file system that holds /var/log. Usually, that is the root file system."""
-    return answers.read("log-disk", "stat -f /var/log", _root_disk)
-
-
-def _root_disk(text: str) -> RootDisk:
+def read_disk_usage(text: str) -> RootDisk:
+    """Parse the block and inode counts that ``stat -f`` prints."""
     try:
         block_size, blocks, free, available, inodes, free_inodes = map(int, text.split())
     except ValueError:
@@ -144,10 +140,6 @@ ROOT_DISK = ParsedSection(
     "root-disk", _sources("root-disk", "stat -f -c '%S %b %f %a %c %d' /"), parse_root_disk, notes_only=True
 )
 """The used space and inodes of the root file system."""
-LOG_DISK = ParsedSection(
-    "log-disk", (Source("log-disk", "stat -f -c '%S %b %f %a %c %d' /var/log", 5),), parse_log_disk, notes_only=True
-)
-"""The used space and inodes of the file system of the task logs."""
 MEMORY_USAGE = ParsedSection("memory-usage", _sources("memory-usage", _MEMORY), parse_memory, notes_only=True)
 """The used memory."""
 STATISTICS = ParsedSection(

@@ -20,6 +20,7 @@ class Pmxcfs:
     writable: bool
 
 
+DATABASE_PATH = "/var/lib/pve-cluster/config.db"
 _NOT_MOUNTED = 3
 
 # The mount table is readable even if the mount hangs. Without the mount, /etc/pve is a plain writable directory, which

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from parsers.errors import ParseError
-from pvefleet.facts.database import contents as database
 from pvefleet.facts.host import health
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.pve.pmxcfs import DATABASE_PATH
 from pvefleet.facts.sources import Answers, Source
 
 _MAX_ERRORS, _MAX_ERROR_LENGTH = 2, 160
@@ -40,7 +40,7 @@ _ERRORS = (
 _KEY_TIMES = "stat -c %.3Z /etc/corosync/authkey && stat -c %.3Y /run/corosync.pid"
 _DATABASE_VERSION = f"""\
 import sqlite3
-database = sqlite3.connect("file:{database.PATH}?mode=ro", uri=True)
+database = sqlite3.connect("file:{DATABASE_PATH}?mode=ro", uri=True)
 print(*database.execute("SELECT version FROM tree WHERE inode = 0").fetchone())
 """
 _NEIGHBOUR = re.compile(r"^(\S+) dev (\S+)(?: lladdr (\S+))?.*? ([A-Z]+)\b", re.MULTILINE)
@@ -107,7 +107,7 @@ def parse_probe(answers: Answers) -> SplitProbe | None:
     if "link-pings" not in answers.by_name:
         return None
     times = answers.read("authkey-times", "stat", _numbers, exits=(0, 1)).or_else(())
-    versions = answers.read("database-version", database.PATH, _numbers).or_none
+    versions = answers.read("database-version", DATABASE_PATH, _numbers).or_none
     return SplitProbe(
         pings=answers.read("link-pings", "ping", _pings).or_else({}),
         neighbours=answers.read("link-neighbours", "ip neigh", _neighbours).or_else(()),

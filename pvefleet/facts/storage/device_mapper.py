@@ -1,4 +1,4 @@
-"""LVM thin pools and RAID volumes, multipath devices and iSCSI sessions, as the kernel reports them.
+"""LVM thin pools, RAID volumes and multipath devices, as the kernel reports them.
 
 ``lvs`` takes LVM's locks and reads every disk, so it wakes sleeping disks and hangs on a LUN without paths.
 ``dmsetup status`` has the same usage figures and does neither.
@@ -14,7 +14,31 @@ from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import exec_unless_stuck
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
-from pvefleet.facts.storage.raid_arrays import RaidArray
+
+ACTIVE, INACTIVE = "active", "inactive"
+
+
+@dataclass(frozen=True, slots=True)
+class RaidArray:
+    """An md array, or a RAID volume of LVM.
+
+    Attributes:
+        level: such as ``raid5``; empty for an array that the kernel has not started.
+        members: all devices of the array, including spares and *failed* ones.
+        wanted: the number of devices in the complete array; 0 if the kernel does not report it.
+        working: the number of devices that are in sync.
+        recovery: the progress of a rebuild, such as ``12.6%``; empty if there is none.
+        state: the kernel's, such as ``active``, ``inactive`` or ``broken``.
+    """
+
+    name: str
+    level: str
+    members: tuple[str, ...]
+    failed: tuple[str, ...]
+    wanted: int
+    working: int
+    recovery: str
+    state: str = ACTIVE
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,16 +78,6 @@ class MappedDevices:
     raid_volumes: tuple[RaidArray, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class IscsiSession:
-    """An iSCSI session. *state* is ``LOGGED_IN``, ``FAILED`` or ``FREE``; *disks* are names such as ``sdc``."""
-
-    state: str
-    target: str
-    portal: str
-    disks: tuple[str, ...]
-
-
 _SECONDS = 15
 """The status of a pool waits for a metadata commit, which can take seconds on a busy disk."""
 # Without --noflush, the query commits the metadata of each thin pool.
@@ -72,18 +86,8 @@ _DMSETUP = f"""\
 for disk in /sys/block/sd*; do read -r number <"$disk/dev" && echo "disk $number ${{disk##*/}}"; done 2>/dev/null
 {exec_unless_stuck("dm-status", _SECONDS, "dmsetup status --noflush")}"""
 
-_SESSIONS = """\
-for session in /sys/class/iscsi_session/session*; do
-  read -r state <"$session/state" && read -r target <"$session/targetname" || continue
-  portal=unknown disks=
-  read -r portal <"/sys/class/iscsi_connection/connection${session##*/session}:0/persistent_address"
-  for disk in "$session"/device/target*/*/block/*; do [ ! -e "$disk" ] || disks="$disks ${disk##*/}"; done
-  echo "$state ${target:-unknown} ${portal:-unknown}$disks"
-done 2>/dev/null
-"""
 
 _MAPPED = Source("dm-status", _DMSETUP, _SECONDS)
-_ISCSI = Source("iscsi-sessions", _SESSIONS, 3)
 
 _DISK = re.compile(r"^disk (\d+:\d+) (\S+)\n", re.MULTILINE)
 _TARGET = re.compile(r"(?P<name>.+?): (?:\d+ \d+ (?P<type>\S+) ?(?P<status>.*))?")
@@ -99,11 +103,6 @@ _RAID_TARGETS = {
 def parse_mapped_devices(answers: Answers) -> Seen[MappedDevices]:
     """Return the node's thin pools, multipath devices and RAID volumes."""
     return answers.read(_MAPPED.name, "dmsetup status", _mapped_devices)
-
-
-def parse_iscsi_sessions(answers: Answers) -> Seen[tuple[IscsiSession, ...]]:
-    """Return the sessions of the kernel's iSCSI initiator."""
-    return answers.read(_ISCSI.name, "/sys/class/iscsi_session", _sessions)
 
 
 def _mapped_devices(text: str) -> MappedDevices:
@@ -151,17 +150,5 @@ def _thin_pool(mapped_name: str, status: str) -> ThinPool:
     return ThinPool(group, name, usage[5], data, metadata, "needs_check" in status.split())
 
 
-def _sessions(text: str) -> tuple[IscsiSession, ...]:
-    sessions = []
-    for line in text.splitlines():
-        columns = line.split()
-        if len(columns) < 3 or not columns[0].isupper():
-            raise ParseError("iscsi_session", "expected the state, target and portal of a session", excerpt=line[:80])
-        sessions.append(IscsiSession(columns[0], columns[1], columns[2], tuple(columns[3:])))
-    return tuple(sessions)
-
-
 MAPPED_DEVICES = ParsedSection("device-mapper", (_MAPPED,), parse_mapped_devices, notes_only=True)
 """The usage of the node's thin pools, the paths of its multipath devices, and the images of its RAID volumes."""
-ISCSI_SESSIONS = ParsedSection("iscsi-sessions", (_ISCSI,), parse_iscsi_sessions, notes_only=True)
-"""The node's iSCSI sessions."""

@@ -15,7 +15,7 @@ from datetime import UTC
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.pmxcfs import ISOLATED_NODE_LOSES_CHANGES, ISOLATED_NODE_WOULD_OVERWRITE
 from pvefleet.core.report import ClusterReport
-from pvefleet.facts.database.contents import DATABASE, Database, LastWrite
+from pvefleet.features.corosync.sources.database import DATABASE, Database, LastWrite
 from pvefleet.features.replication.rows import format_timestamp
 from pvefleet.features.reporting.fields import common_fields, live_state_finding
 from pvefleet.model.cluster import Cluster

@@ -9,10 +9,10 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.changes import LINK_CHANGE_WATCHDOG_ARMED, RECONNECTION_DISCARDS_CHANGES
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.database.contents import DATABASE
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.corosync.compare import compare_report
+from pvefleet.features.corosync.sources.database import DATABASE
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import guest_list_of, owners_in

@@ -20,9 +20,10 @@ from pvefleet.engine.reports.packages import NodePackages
 from pvefleet.engine.reports.runs import SKIPPED, Details
 from pvefleet.engine.steps import DecisionStep, Step
 from pvefleet.facts.host.next_boot import NEXT_BOOT, NextBoot
-from pvefleet.facts.host.packages import LISTS_AGE, PACKAGE_CHANGES, PACKAGES, UPGRADE
+from pvefleet.facts.host.upgrade import UPGRADE
 from pvefleet.facts.section import Reads
 from pvefleet.features.maintenance import update_packages
+from pvefleet.features.maintenance.sources.packages import LISTS_AGE, PACKAGE_CHANGES, PACKAGES
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
 

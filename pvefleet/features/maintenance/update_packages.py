@@ -30,11 +30,18 @@ from pvefleet.engine.transfer_watch import migrations_from
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.guests.tasks import GUEST_TASKS
-from pvefleet.facts.host.packages import BEFORE_UPGRADE, LIST_VERSIONS, LISTS_READ, PACKAGES, UPGRADED, PackageState
-from pvefleet.facts.host.packages import UPGRADE as UPGRADE_SECTION
+from pvefleet.facts.host.upgrade import UPGRADE as UPGRADE_SECTION
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.runs.detached import FOLDER, TASKS
 from pvefleet.facts.section import Reads
+from pvefleet.features.maintenance.sources.packages import (
+    BEFORE_UPGRADE,
+    LIST_VERSIONS,
+    LISTS_READ,
+    PACKAGES,
+    UPGRADED,
+    PackageState,
+)
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode

@@ -7,10 +7,8 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.host.firewall import FIREWALL
 from pvefleet.facts.host.network import NETWORK
-from pvefleet.facts.host.usage import LOG_DISK, ROOT_DISK
-from pvefleet.facts.storage.device_mapper import ISCSI_SESSIONS, MAPPED_DEVICES
-from pvefleet.facts.storage.raid_arrays import RAID_ARRAYS
-from pvefleet.facts.storage.zfs_pools import POOL_ERRORS, POOL_STATES
+from pvefleet.facts.host.usage import ROOT_DISK
+from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.features.diagnosis.host_health import guests_at_risk
 from pvefleet.features.diagnosis.host_health.disk_space import log_disk_findings
 from pvefleet.features.diagnosis.host_health.disks import disk_findings
@@ -26,9 +24,13 @@ from pvefleet.features.diagnosis.host_health.stalled_tasks import stalled_task_f
 from pvefleet.features.diagnosis.host_health.thin_pools import thin_pool_findings
 from pvefleet.features.diagnosis.host_health.zfs_pools import pool_error_findings
 from pvefleet.features.diagnosis.sources.disks import DISKS
+from pvefleet.features.diagnosis.sources.iscsi_sessions import ISCSI_SESSIONS
 from pvefleet.features.diagnosis.sources.kernel_log import KERNEL_LOG
+from pvefleet.features.diagnosis.sources.log_disk import LOG_DISK
 from pvefleet.features.diagnosis.sources.mounts import MOUNTS
+from pvefleet.features.diagnosis.sources.pool_health import POOL_ERRORS, POOL_STATES
 from pvefleet.features.diagnosis.sources.pressure import PRESSURE
+from pvefleet.features.diagnosis.sources.raid_arrays import RAID_ARRAYS
 from pvefleet.features.diagnosis.sources.silent_tasks import SILENT_TASKS
 from pvefleet.features.status.health_check import HealthCheck
 

@@ -17,8 +17,8 @@ from pvefleet.facts.quorum.corosync import REACH
 from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
-from pvefleet.facts.storage.zfs_pools import POOL_STATES
 from pvefleet.features.diagnosis.sources.mounts import MOUNTS
+from pvefleet.features.diagnosis.sources.pool_health import POOL_STATES
 from pvefleet.features.guests.sources.trials import ACTIVE_RESTORE_TEST
 
 USAGE_SECTIONS = (ROOT_DISK, MEMORY_USAGE, STATISTICS)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import io
 
-from pvefleet.facts.database.contents import DATABASE
 from pvefleet.features.corosync.compare import CompareReport, Undone, compare_report
+from pvefleet.features.corosync.sources.database import DATABASE
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World
 from tests.support.report_output import present

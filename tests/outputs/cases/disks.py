@@ -9,11 +9,11 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.quorum.corosync import COROSYNC_START
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
-from pvefleet.facts.storage.raid_arrays import RAID_ARRAYS
 from pvefleet.facts.storage.volumes import VOLUMES, StorageVolumes
 from pvefleet.features.diagnosis.sources.block_devices import BLOCK_DEVICES
 from pvefleet.features.diagnosis.sources.disks import DISKS
 from pvefleet.features.diagnosis.sources.mounts import MOUNTS
+from pvefleet.features.diagnosis.sources.raid_arrays import RAID_ARRAYS
 from tests.outputs.case import empty, failing, known, reads, rows
 from tests.outputs.replay import FIXTURES, ReplayNode
 

@@ -11,8 +11,8 @@ from unittest.mock import MagicMock, Mock
 from pvefleet.engine import stopped_runs
 from pvefleet.facts.guests.machine_states_program import UNITS, Probe
 from pvefleet.facts.host.health import HEALTH
-from pvefleet.facts.host.packages import BEFORE_UPGRADE, PACKAGE_CHANGES, PACKAGES, UPGRADE
 from pvefleet.facts.host.services import UNIT_STATES
+from pvefleet.facts.host.upgrade import UPGRADE
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.storage.zfs import ZFS
@@ -22,6 +22,7 @@ from pvefleet.features.diagnosis.reboot_cause import sources as reboot_cause
 from pvefleet.features.diagnosis.reboot_cause.report import Origin
 from pvefleet.features.diagnosis.sources.boot_system import DKMS, ORDERING_CYCLES
 from pvefleet.features.diagnosis.sources.kernel_log import KERNEL_LOG
+from pvefleet.features.maintenance.sources.packages import BEFORE_UPGRADE, PACKAGE_CHANGES, PACKAGES
 from pvefleet.features.recovery.guest_restore import progress
 from tests.outputs.case import empty, failing, known, reads, rows
 from tests.outputs.replay import ReplayNode

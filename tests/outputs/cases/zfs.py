@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
-from pvefleet.facts.storage.zfs_pools import POOL_STATES
 from pvefleet.features.diagnosis.sources.boot_system import ENCRYPTION_ROOTS
+from pvefleet.features.diagnosis.sources.pool_health import POOL_STATES
 from pvefleet.features.failover import salvage
 from pvefleet.features.recovery.node_restore.node_program import Restore
 from pvefleet.features.snapshots.sources.zfs_references import ZFS_REFERENCES

@@ -11,7 +11,7 @@ from parsers.ip_addr import Interface
 from pvefleet.core.finding import Finding
 from pvefleet.facts.host.network import NETWORK, NetworkFiles
 from pvefleet.facts.host.next_boot import NEXT_BOOT
-from pvefleet.facts.host.packages import UPGRADE
+from pvefleet.facts.host.upgrade import UPGRADE
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import Section
 from pvefleet.features.diagnosis.boot_check import loader, network, system

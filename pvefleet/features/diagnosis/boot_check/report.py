@@ -12,7 +12,7 @@ from pvefleet.core.report import ClusterReport
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.host.next_boot import NEXT_BOOT
-from pvefleet.facts.host.packages import UPGRADE
+from pvefleet.facts.host.upgrade import UPGRADE
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.features.diagnosis.boot_check import checks, system
 from pvefleet.features.diagnosis.boot_check.checks import CheckOutcome

@@ -9,10 +9,11 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.storage import DISK_FULL, ROOT_READ_ONLY
 from pvefleet.core.formatting import size
 from pvefleet.core.storage.operations import is_preallocated
-from pvefleet.facts.host.usage import LOG_DISK, ROOT_DISK, STATISTICS, Usage
+from pvefleet.facts.host.usage import ROOT_DISK, STATISTICS, Usage
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.features.diagnosis.host_health.guests_at_risk import AtRisk, node_storages, on_mount, on_storage
 from pvefleet.features.diagnosis.host_health.thin_pools import storages_with_thin_pool_finding
+from pvefleet.features.diagnosis.sources.log_disk import LOG_DISK
 from pvefleet.features.diagnosis.sources.mounts import MOUNTS, mount_of
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode

@@ -18,12 +18,13 @@ from pvefleet.core.findings.disks import (
 )
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.formatting import count, listed
-from pvefleet.facts.storage.zfs_pools import DEGRADED, POOL_STATES
+from pvefleet.facts.storage.zfs_pools import DEGRADED
 from pvefleet.features.diagnosis.host_health import guests_at_risk
 from pvefleet.features.diagnosis.host_health.failed_probes import is_hanging, unread_probe_finding
 from pvefleet.features.diagnosis.host_health.raid_arrays import faulty_md_arrays
 from pvefleet.features.diagnosis.sources.block_devices import BLOCK_DEVICES, BlockDevice
 from pvefleet.features.diagnosis.sources.disks import DISKS, Disk, Smart
+from pvefleet.features.diagnosis.sources.pool_health import POOL_STATES
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
 

@@ -9,9 +9,9 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.disks import RAID_DEGRADED, RAID_FAILED
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.formatting import listed
-from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
-from pvefleet.facts.storage.raid_arrays import ACTIVE, INACTIVE, RAID_ARRAYS, RaidArray
+from pvefleet.facts.storage.device_mapper import ACTIVE, INACTIVE, MAPPED_DEVICES, RaidArray
 from pvefleet.features.diagnosis.host_health import guests_at_risk
+from pvefleet.features.diagnosis.sources.raid_arrays import RAID_ARRAYS
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
 

@@ -10,9 +10,10 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.disks import ALL_PATHS_LOST, ISCSI_SESSION_DOWN, PATH_LOST
 from pvefleet.core.formatting import listed
 from pvefleet.core.storage.types import uses_kernel_initiator
-from pvefleet.facts.storage.device_mapper import ISCSI_SESSIONS, MAPPED_DEVICES, IscsiSession, MultipathDevice
+from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES, MultipathDevice
 from pvefleet.features.diagnosis.host_health import guests_at_risk
 from pvefleet.features.diagnosis.host_health.guests_at_risk import AtRisk
+from pvefleet.features.diagnosis.sources.iscsi_sessions import ISCSI_SESSIONS, IscsiSession
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
 

@@ -15,9 +15,10 @@ from pvefleet.core.findings.disks import (
 )
 from pvefleet.core.formatting import count, listed
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.storage.zfs_pools import DEGRADED, ONLINE, POOL_ERRORS, POOL_STATES, PoolDevice, PoolStatus
+from pvefleet.facts.storage.zfs_pools import DEGRADED, ONLINE
 from pvefleet.features.diagnosis.host_health import guests_at_risk
 from pvefleet.features.diagnosis.host_health.failed_probes import is_hanging, unread_probe_finding
+from pvefleet.features.diagnosis.sources.pool_health import POOL_ERRORS, POOL_STATES, PoolDevice, PoolStatus
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from pvefleet.core.node_runtime.programs import python_program
-from pvefleet.facts.database.contents import PATH
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.pve.pmxcfs import DATABASE_PATH
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source, from_json
 
@@ -127,7 +127,7 @@ def _check(data: Any) -> DatabaseCheck:
 
 
 def _parse(answers: Answers) -> Seen[DatabaseCheck]:
-    return answers.read("database-check", PATH, lambda text: from_json("database-check", text, _check))
+    return answers.read("database-check", DATABASE_PATH, lambda text: from_json("database-check", text, _check))
 
 
 # The temporary copy has secrets. The facts script removes this directory even if the program is killed.

@@ -10,7 +10,6 @@ from pvefleet.core.errors import ProcessingFailure, UnreachableReason
 from pvefleet.core.finding import Finding
 from pvefleet.engine.journal import Entry
 from pvefleet.facts.agent.boot_records import TASKS_AFTER_RECENT_BOOT
-from pvefleet.facts.database.contents import DATABASE
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.observation import NOT_KEPT
@@ -18,6 +17,7 @@ from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.features.agent.alerts.stopped_runbooks import RunbookCopy, stopped_runbook_findings
 from pvefleet.features.corosync.compare import compare_report
+from pvefleet.features.corosync.sources.database import DATABASE
 from pvefleet.features.status.check import check_report
 from pvefleet.features.status.reports import status_report
 from pvefleet.model.cluster import reconcile

@@ -10,10 +10,11 @@ import pytest
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.probes import exec_unless_stuck, split_probes, with_probes
 from pvefleet.facts.sources import Answer, Answers, Source
-from pvefleet.facts.storage.device_mapper import MappedDevices, ThinPool, parse_iscsi_sessions, parse_mapped_devices
-from pvefleet.facts.storage.raid_arrays import RaidArray, parse_arrays
-from pvefleet.facts.storage.zfs_pools import POOL_ERRORS, POOL_STATES, parse_pool_states
+from pvefleet.facts.storage.device_mapper import MappedDevices, RaidArray, ThinPool, parse_mapped_devices
 from pvefleet.features.diagnosis.sources.disks import DISKS, Disk, parse_disks
+from pvefleet.features.diagnosis.sources.iscsi_sessions import parse_iscsi_sessions
+from pvefleet.features.diagnosis.sources.pool_health import POOL_ERRORS, POOL_STATES, parse_pool_states
+from pvefleet.features.diagnosis.sources.raid_arrays import parse_arrays
 from tests.support.disk_faults import ata_smart_output, mirror_status
 from tests.support.fake_host import FakeHost
 from tests.support.waiting import HANG_TIMEOUT_SECONDS, wait_until

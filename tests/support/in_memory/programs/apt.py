@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from lab.pve.cfs import CommandError
-from pvefleet.facts.host.packages import CHANGES_SOURCE, SOURCES
+from pvefleet.features.maintenance.sources.packages import CHANGES_SOURCE, SOURCES
 from tests.support.in_memory.call import Call
 
 _LISTS_ARE_LOCKED = (

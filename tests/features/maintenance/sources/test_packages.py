@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts.host.packages import SOURCES, PackageState, parse_packages
+from pvefleet.features.maintenance.sources.packages import SOURCES, PackageState, parse_packages
 from tests.support.local_sources import run_sources
 
 pytestmark = pytest.mark.clocked

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts.database.contents import SOURCES, Database, LastWrite, parse_database
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.sources import Answer, Answers, ParseCache
+from pvefleet.features.corosync.sources.database import SOURCES, Database, LastWrite, parse_database
 from tests.support.local_sources import run_sources
 from tests.support.node_files import SECRET, populate_node_root
 

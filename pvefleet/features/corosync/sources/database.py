@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.pve.pmxcfs import DATABASE_PATH
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, ParseCache, Source
 
@@ -28,14 +29,13 @@ class Database:
     files: Mapping[str, LastWrite]
 
 
-PATH = "/var/lib/pve-cluster/config.db"
 _ROOT = 0
 _FILE = 8
 _ABSENT = "unable to open database file"
 _READ = f"""\
 import sqlite3, sys
 try:
-    rows = sqlite3.connect("file:{PATH}?mode=ro", uri=True).execute(
+    rows = sqlite3.connect("file:{DATABASE_PATH}?mode=ro", uri=True).execute(
         "SELECT inode, parent, version, mtime, type, name FROM tree ORDER BY inode").fetchall()
 except sqlite3.Error as error:
     sys.exit(str(error))
@@ -48,7 +48,7 @@ SOURCES = (Source("database", f"python3 -I -S -c {shlex.quote(_READ)}", 8),)
 
 def parse_database(answers: Answers, alike: ParseCache) -> Seen[Database]:
     """Return the versions and write times in the node's config.db."""
-    return answers.read("database", PATH, alike.cached(_parse), absent=(_ABSENT,))
+    return answers.read("database", DATABASE_PATH, alike.cached(_parse), absent=(_ABSENT,))
 
 
 def _parse(text: str) -> Database:

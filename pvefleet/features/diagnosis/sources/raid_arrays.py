@@ -3,38 +3,12 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
-
-ACTIVE, INACTIVE = "active", "inactive"
-
-
-@dataclass(frozen=True, slots=True)
-class RaidArray:
-    """An md array, or a RAID volume of LVM.
-
-    Attributes:
-        level: such as ``raid5``; empty for an array that the kernel has not started.
-        members: all devices of the array, including spares and *failed* ones.
-        wanted: the number of devices in the complete array; 0 if the kernel does not report it.
-        working: the number of devices that are in sync.
-        recovery: the progress of a rebuild, such as ``12.6%``; empty if there is none.
-        state: the kernel's, such as ``active``, ``inactive`` or ``broken``.
-    """
-
-    name: str
-    level: str
-    members: tuple[str, ...]
-    failed: tuple[str, ...]
-    wanted: int
-    working: int
-    recovery: str
-    state: str = ACTIVE
-
+from pvefleet.facts.storage.device_mapper import INACTIVE, RaidArray
 
 _MDSTAT = Source("mdstat", "[ ! -e /proc/mdstat ] || cat /proc/mdstat", 3)
 _ARRAY = re.compile(r"^(md\S*) : (\S+)(?: \([a-z-]+\))?(?: ([^\s\[]+)(?!\S))?(.*)((?:\n[ \t]+\S.*)*)", re.MULTILINE)

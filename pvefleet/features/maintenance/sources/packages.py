@@ -1,11 +1,10 @@
-"""The state of a node's packages, and what ``apt-get dist-upgrade`` would do."""
+"""The state of a node's packages, and what pvefleet's last upgrade has changed."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from parsers import apt_get_s
-from parsers.apt_get_s import PackageChange, Upgrade
+from parsers.apt_get_s import PackageChange
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
@@ -62,11 +61,8 @@ printf '%s\\n' "$states" | sed '/^$/d; /^installed /d; /^not-installed /d; /^con
   find /etc -path /etc/pve -prune -o \\( -name '*.dpkg-dist' -o -name '*.ucf-dist' \\) -cnewer {LISTS_READ} -print |
   sed 's/^/kept /; s/\\.[a-z]*-dist$//'
 """
-_SECONDS = 30
-"""apt takes a second or two, and much longer on a busy node with a slow disk."""
 
 SOURCES = (Source("packages", _STATE, 10, needs_pmxcfs=True),)
-UPGRADE_SOURCES = (Source("upgrade", "apt-get -s dist-upgrade", _SECONDS),)
 
 _CHANGES = f"{LIST_VERSIONS}[ ! -e {BEFORE_UPGRADE} ] || {{ cat {BEFORE_UPGRADE} && echo now && versions; }}"
 CHANGES_SOURCE = Source("package-changes", _CHANGES, 10)
@@ -83,11 +79,6 @@ AGE_SOURCE = Source("package-lists-age", _AGE, 5)
 def parse_packages(answers: Answers) -> Seen[PackageState]:
     """Return the state of the node's packages."""
     return answers.read("packages", "/var/lib/dpkg", _parse)
-
-
-def parse_upgrade(answers: Answers) -> Seen[Upgrade]:
-    """Return what an upgrade would do, according to the node's current package lists."""
-    return answers.read("upgrade", "apt-get -s dist-upgrade", apt_get_s.read)
 
 
 def _parse(text: str) -> PackageState:
@@ -133,8 +124,6 @@ def _oldest_age(text: str) -> int | None:
 
 PACKAGES = ParsedSection("packages", SOURCES, parse_packages)
 """The state of the node's packages: upgrades by pvefleet, half-installed packages and kept configuration files."""
-UPGRADE = ParsedSection("upgrade", UPGRADE_SOURCES, parse_upgrade)
-"""What an upgrade of all packages would do. It costs a second of CPU time."""
 PACKAGE_CHANGES = ParsedSection("package-changes", (CHANGES_SOURCE,), _parse_changes)
 """How the installed packages differ from those before pvefleet's last upgrade."""
 LISTS_AGE = ParsedSection("package-lists-age", (AGE_SOURCE,), _parse_age)

@@ -1,0 +1,1 @@
+"""The sources that only this feature reads."""
