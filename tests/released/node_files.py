@@ -39,6 +39,7 @@ from pvefleet.features.guests.backup import hold_program
 from pvefleet.features.guests.sources import trials as restore_tests
 from pvefleet.features.recovery.guest_restore.trial_host_program import Host
 from pvefleet.features.recovery.sources.node_restore import RESTORE_STATE
+from pvefleet.features.status.sources.alert_status import ALERT_STATUS
 from pvefleet.features.status.sources.backup_keys import BACKUP_KEYS
 from pvefleet.features.status.waivers_command import load_waivers
 from tests.released.reports import replay
@@ -130,7 +131,7 @@ def _settings_after_release(root: Path) -> Any:
 
 NODE_READERS: dict[str, Callable[[Path], Any]] = {
     "alert-settings": lambda root: load_settings(below(root, alerts.SETTINGS_FILE)),
-    "alert-status": lambda root: _poll(root, alerts.ALERT_STATUS, "read_at"),
+    "alert-status": lambda root: _poll(root, ALERT_STATUS, "read_at"),
     "alert-state": _alert_state,
     "waivers": lambda root: load_waivers(below(root, alerts.WAIVERS_FILE), required=True),
     "objectives": lambda root: objectives_of(with_installed_objectives(Policy(), below(root, alerts.OBJECTIVES_FILE))),

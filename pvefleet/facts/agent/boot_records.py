@@ -12,8 +12,8 @@ from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 from pvefleet.facts.task_logs import WITHOUT_ARGUMENTS
 
-_BOOTS, _HISTORY, _RECENT = "boot-records", "task-history", "recent-boot-tasks"
-_TASKS = "/var/log/pve/tasks"
+_BOOTS, _HISTORY = "boot-records", "task-history"
+TASK_DIRECTORY = "/var/log/pve/tasks"
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,8 +27,8 @@ class TaskHistory:
 _READ_BOOTS = f'for file in {LAST_SEEN}/*.json; do [ ! -e "$file" ] || cat "$file" || exit 3; done'
 
 # Proxmox VE renames "index" to "index.1" at 50 kB. The command substitution drops the NULs that a power cut leaves.
-_READ_HISTORY = f"""\
-cd {_TASKS} || exit 3
+READ_HISTORY = f"""\
+cd {TASK_DIRECTORY} || exit 3
 if [ -e index.1 ]; then echo rotated; else echo complete; fi
 for file in index.1 index active; do
   [ -e "$file" ] || continue
@@ -36,10 +36,6 @@ for file in index.1 index active; do
   [ -z "$tasks" ] || printf '%s\\n' "$tasks"
 done
 """
-_READ_RECENT = f"""\
-read -r uptime _ </proc/uptime
-if [ "${{uptime%.*}}" -ge 86400 ] || [ ! -d {_TASKS} ]; then echo complete; exit; fi
-{_READ_HISTORY}"""
 
 
 def parse_boot_records(answers: Answers) -> Seen[tuple[LastSeen, ...]]:
@@ -49,10 +45,11 @@ def parse_boot_records(answers: Answers) -> Seen[tuple[LastSeen, ...]]:
 
 def parse_task_history(answers: Answers) -> Seen[TaskHistory]:
     """Return all tasks that the node still lists."""
-    return answers.read(_HISTORY, _TASKS, _history)
+    return answers.read(_HISTORY, TASK_DIRECTORY, read_history)
 
 
-def _history(text: str) -> TaskHistory:
+def read_history(text: str) -> TaskHistory:
+    """Parse the output of :data:`READ_HISTORY`."""
     extent, _, listing = text.partition("\n")
     if extent not in ("rotated", "complete"):
         raise ParseError(_HISTORY, "expected the extent of the task history", excerpt=extent[:80])
@@ -68,12 +65,5 @@ def _history(text: str) -> TaskHistory:
 
 BOOT_RECORDS = ParsedSection(_BOOTS, (Source(_BOOTS, _READ_BOOTS, 4),), parse_boot_records)
 """The black box's summary of every node, including the nodes that respond."""
-TASK_HISTORY = ParsedSection(_HISTORY, (Source(_HISTORY, _READ_HISTORY, 4),), parse_task_history)
+TASK_HISTORY = ParsedSection(_HISTORY, (Source(_HISTORY, READ_HISTORY, 4),), parse_task_history)
 """The node's last 500 to 1,000 Proxmox VE tasks."""
-TASKS_AFTER_RECENT_BOOT = ParsedSection(
-    _RECENT,
-    (Source(_RECENT, _READ_RECENT, 4),),
-    lambda answers: answers.read(_RECENT, _TASKS, _history),
-    notes_only=True,
-)
-"""The same tasks if the node has booted within the last day, and otherwise none, to keep frequent polls small."""

@@ -11,7 +11,6 @@ from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.core.remote_files import SINGLE_READ
 from pvefleet.core.storage.types import known_types
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
 Version = tuple[int, int]
@@ -131,7 +130,3 @@ def _rows(text: str, labels: tuple[str, ...]) -> list[tuple[str, str]]:
 def parse_qemu(answers: Answers) -> Seen[Qemu]:
     """Return the installed QEMU version and the machine versions of the running VMs."""
     return answers.read(QEMU.name, "kvm --version", read_qemu)
-
-
-QEMU_VERSIONS = ParsedSection("qemu-versions", (QEMU,), parse_qemu)
-"""Only the QEMU part of ROOM."""

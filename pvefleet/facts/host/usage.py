@@ -57,12 +57,6 @@ class Statistics:
     silent_seconds: float | None = None
 
 
-_MEMORY = """\
-while read -r key amount _; do
-  case $key in MemTotal: | MemAvailable:) echo "$key $amount" ;; esac
-  [ "$key" != MemAvailable: ] || break
-done </proc/meminfo
-"""
 # The file ends in a NUL byte. Its keys are pve2-TYPE/... up to Proxmox VE 8, and pve-TYPE-9.0/... since then.
 # Without any entry, the PID files show whether pmxcfs or pvestatd has only just started.
 _STATISTICS = """\
@@ -93,18 +87,6 @@ def read_disk_usage(text: str) -> RootDisk:
         raise ParseError("stat -f", "expected block and inode counts", excerpt=text[:80]) from None
     used = blocks - free
     return RootDisk(Usage((used + available) * block_size, used * block_size), Usage(inodes, inodes - free_inodes))
-
-
-def parse_memory(answers: Answers) -> Seen[Usage]:
-    """Return the memory usage. As in the web interface, the ZFS cache counts as used."""
-    return answers.read("memory-usage", "/proc/meminfo", _memory)
-
-
-def _memory(text: str) -> Usage:
-    match = re.fullmatch(r"MemTotal: (\d{1,20})\nMemAvailable: (\d{1,20})\n", text)
-    if match is None:
-        raise ParseError("meminfo", "expected MemTotal and MemAvailable", excerpt=text[:80])
-    return Usage(int(match[1]) * 1024, (int(match[1]) - int(match[2])) * 1024)
 
 
 def parse_statistics(answers: Answers) -> Seen[Statistics]:
@@ -140,8 +122,6 @@ ROOT_DISK = ParsedSection(
     "root-disk", _sources("root-disk", "stat -f -c '%S %b %f %a %c %d' /"), parse_root_disk, notes_only=True
 )
 """The used space and inodes of the root file system."""
-MEMORY_USAGE = ParsedSection("memory-usage", _sources("memory-usage", _MEMORY), parse_memory, notes_only=True)
-"""The used memory."""
 STATISTICS = ParsedSection(
     "statistics", _sources("statistics", _STATISTICS, needs_pmxcfs=True), parse_statistics, notes_only=True
 )

@@ -24,7 +24,6 @@ from pvefleet.engine.targets import Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import STORAGES
 from pvefleet.facts.section import Section
@@ -45,6 +44,7 @@ from pvefleet.features.snapshots.node_tasks import queue_snapshot
 from pvefleet.features.snapshots.prerequisites import creation_obstacles, name_conflicts_on_disk
 from pvefleet.features.snapshots.saved_ram import can_save_ram, memory_findings, saved_memory
 from pvefleet.features.snapshots.snapshot_guests import finding_for_guests
+from pvefleet.features.snapshots.sources.qemu_versions import QEMU_VERSIONS
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.runs import detached_tasks as detached

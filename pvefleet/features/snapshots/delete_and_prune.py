@@ -28,7 +28,6 @@ from pvefleet.engine.transfer_watch import Transfers
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.transfers import TransferKind
 from pvefleet.facts.section import Reads, Section
@@ -52,6 +51,7 @@ from pvefleet.features.snapshots.node_tasks import queue_deletion
 from pvefleet.features.snapshots.prerequisites import deletion_obstacles
 from pvefleet.features.snapshots.retention import Keep
 from pvefleet.features.snapshots.snapshot_guests import finding_for_guests
+from pvefleet.features.snapshots.sources.qemu_versions import QEMU_VERSIONS
 from pvefleet.features.snapshots.sources.zfs_references import ZFS_REFERENCES
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster

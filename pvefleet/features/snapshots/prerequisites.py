@@ -12,13 +12,14 @@ from parsers.guest_conf import GuestSnapshot
 from pvefleet.core.advice import NextStep, manual_step, native_step, pvefleet_step
 from pvefleet.core.storage.operations import can_snapshot, is_volume_chain
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS, pinned_version
+from pvefleet.facts.guests.prerequisites import pinned_version
 from pvefleet.features.guests.placement.fit import Need, Obstacle
 from pvefleet.features.guests.placement.storage_fit import NodeStorages, node_storages
 from pvefleet.features.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.guests.volume_snapshots import is_snapshot_listed
 from pvefleet.features.snapshots.saved_ram import can_save_ram
+from pvefleet.features.snapshots.sources.qemu_versions import QEMU_VERSIONS
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest

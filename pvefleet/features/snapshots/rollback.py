@@ -30,7 +30,6 @@ from pvefleet.engine.transfer_watch import Transfers
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS
 from pvefleet.facts.guests.replication import REPLICATION as REPLICATION_SECTION
 from pvefleet.facts.guests.transfers import TransferKind
 from pvefleet.facts.pve.ha import HA
@@ -80,6 +79,7 @@ from pvefleet.features.snapshots.rollback_checks import (
     snapshot_datasets,
     why_disks_unread,
 )
+from pvefleet.features.snapshots.sources.qemu_versions import QEMU_VERSIONS
 from pvefleet.features.snapshots.sources.zfs_references import ZFS_REFERENCES
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster

@@ -8,8 +8,9 @@ from collections.abc import Iterator, Mapping
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.agent import ALERT_DELIVERY_FAILS, ALERTS_DROPPED, ALERTS_MISSING, ALERTS_UNTESTED
 from pvefleet.core.formatting import count, listed, span
-from pvefleet.facts.agent.alerts import ALERT_STATUS, Channel, NodeAlerts
+from pvefleet.facts.agent.alerts import Channel
 from pvefleet.features.status.health_check import HealthCheck
+from pvefleet.features.status.sources.alert_status import ALERT_STATUS, NodeAlerts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import in_no_cluster
 

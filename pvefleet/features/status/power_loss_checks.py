@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.node import RESTARTED_WITHOUT_SHUTDOWN
 from pvefleet.core.formatting import listed, span
-from pvefleet.facts.agent.boot_records import TASKS_AFTER_RECENT_BOOT
 from pvefleet.features.status.health_check import HealthCheck
+from pvefleet.features.status.sources.recent_boot_tasks import TASKS_AFTER_RECENT_BOOT
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
 

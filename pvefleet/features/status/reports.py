@@ -17,7 +17,7 @@ from pvefleet.core.findings.runs import RUN_UNFINISHED
 from pvefleet.core.report import LinkAddress
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import STORAGE_STATES
-from pvefleet.facts.host.usage import MEMORY_USAGE, ROOT_DISK, STATISTICS
+from pvefleet.facts.host.usage import ROOT_DISK, STATISTICS
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.diagnosis.host_health.disk_space import disk_space_findings, storage_usage
@@ -60,6 +60,7 @@ from pvefleet.features.status.report import (
 )
 from pvefleet.features.status.run_findings import run_findings, stopped_runs_by_guest
 from pvefleet.features.status.sections import USAGE_SECTIONS
+from pvefleet.features.status.sources.memory_usage import MEMORY_USAGE
 from pvefleet.features.status.stale_locks import stale_lock_findings
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState

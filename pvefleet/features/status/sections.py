@@ -9,7 +9,7 @@ from pvefleet.facts.guests.owed_starts import OWED_STARTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.host.next_boot import NEXT_BOOT
 from pvefleet.facts.host.services import UNIT_JOURNALS, UNIT_STATES
-from pvefleet.facts.host.usage import MEMORY_USAGE, ROOT_DISK, STATISTICS
+from pvefleet.facts.host.usage import ROOT_DISK, STATISTICS
 from pvefleet.facts.isolation import ISOLATION
 from pvefleet.facts.pve.database_error import DATABASE_ERROR
 from pvefleet.facts.pve.ha import HA
@@ -20,6 +20,7 @@ from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.features.diagnosis.sources.mounts import MOUNTS
 from pvefleet.features.diagnosis.sources.pool_health import POOL_STATES
 from pvefleet.features.guests.sources.trials import ACTIVE_RESTORE_TEST
+from pvefleet.features.status.sources.memory_usage import MEMORY_USAGE
 
 USAGE_SECTIONS = (ROOT_DISK, MEMORY_USAGE, STATISTICS)
 SERVICE_SECTIONS = (UNIT_STATES, UNIT_JOURNALS)

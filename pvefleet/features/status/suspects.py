@@ -11,13 +11,13 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.native_errors import first_specific_error
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.node_logins import NODE_LOGINS
-from pvefleet.facts.pve.ssh_journal import SSH_JOURNAL
 from pvefleet.features.changes.describe import describe
 from pvefleet.features.changes.differences import Change, Difference, node_states
 from pvefleet.features.changes.probes import suspect_lines
 from pvefleet.features.changes.sources.section import CHANGES
 from pvefleet.features.changes.suspects import possible_repair, suspects
 from pvefleet.features.reporting.unknown_causes import steps_before_a_repetition
+from pvefleet.features.status.sources.ssh_journal import SSH_JOURNAL
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
 

@@ -37,8 +37,8 @@ def with_suspects(fleet: Fleet, cluster: Cluster, report: Report) -> Report:
 
 
 def _with_changes(fleet: Fleet, cluster: Cluster, failures: Sequence[Failure], names: Sequence[str]) -> Cluster:
-    from pvefleet.facts.pve.ssh_journal import SSH_JOURNAL
     from pvefleet.features.changes.sources.section import CHANGES
+    from pvefleet.features.status.sources.ssh_journal import SSH_JOURNAL
 
     sections: list[ParsedSection[Any]] = [CHANGES]
     if any(failure.kind is ObjectKind.LOGIN and len(failure.nodes) > 1 for failure in failures):

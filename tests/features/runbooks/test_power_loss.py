@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts.agent.boot_records import TASKS_AFTER_RECENT_BOOT
 from pvefleet.features.runbooks.list_show_print_command import list_runbooks, printable_runbook
+from pvefleet.features.status.sources.recent_boot_tasks import TASKS_AFTER_RECENT_BOOT
 from tests.support.drain_stage import SHARED_DISK_CONF, make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from pvefleet.facts.agent.alerts import ALERT_STATUS
 from pvefleet.features.status.check import check_report
+from pvefleet.features.status.sources.alert_status import ALERT_STATUS
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World

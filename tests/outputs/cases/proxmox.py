@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from unittest.mock import Mock, patch
 
 from pvefleet.facts.guests.held import RECORD
-from pvefleet.facts.guests.prerequisites import QEMU_VERSIONS
 from pvefleet.facts.guests.room import STORAGE_STATES
 from pvefleet.facts.host import machine
 from pvefleet.facts.observation import ProblemKind
@@ -16,6 +15,7 @@ from pvefleet.features.failover.start_steps import EJECT_MISSING_MEDIA
 from pvefleet.features.guests.sources.backups import RESTORE_POINTS
 from pvefleet.features.recovery.guest_restore import trial_program
 from pvefleet.features.recovery.sources.node_restore import HELD_VOLUMES
+from pvefleet.features.snapshots.sources.qemu_versions import QEMU_VERSIONS
 from tests.outputs.case import Unknown, empty, failing, known, reads, rows
 from tests.outputs.replay import ReplayNode
 

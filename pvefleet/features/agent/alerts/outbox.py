@@ -19,12 +19,13 @@ from typing import Any
 
 from parsers.errors import ParseError
 from pvefleet.core.node_runtime.durable_files import replace_file
-from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, Channel, ChannelStatus, parse_channel_status
+from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, Channel
 from pvefleet.features.agent.alerts.event import AlertEvent, event_document
 from pvefleet.features.agent.alerts.formats import webhook_body
 from pvefleet.features.agent.alerts.mail import send_mail
 from pvefleet.features.agent.alerts.senders import Attempt, run_hook, send_http
 from pvefleet.features.agent.alerts.settings import AlertSettings, WebhookFormat
+from pvefleet.features.status.sources.alert_status import ChannelStatus, parse_channel_status
 
 MAX_MESSAGES = 200
 """Per channel. Beyond this number, the oldest messages are dropped."""

@@ -9,7 +9,6 @@ from typing import Any
 from pvefleet.core.errors import ProcessingFailure, UnreachableReason
 from pvefleet.core.finding import Finding
 from pvefleet.engine.journal import Entry
-from pvefleet.facts.agent.boot_records import TASKS_AFTER_RECENT_BOOT
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.observation import NOT_KEPT
@@ -20,6 +19,7 @@ from pvefleet.features.corosync.compare import compare_report
 from pvefleet.features.corosync.sources.database import DATABASE
 from pvefleet.features.status.check import check_report
 from pvefleet.features.status.reports import status_report
+from pvefleet.features.status.sources.recent_boot_tasks import TASKS_AFTER_RECENT_BOOT
 from pvefleet.model.cluster import reconcile
 from tests.core.findings.cases.case import Case, Fault
 from tests.core.findings.cases.common import check_findings, open_run, pve02_answers, set_on_pve02, three_nodes

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.finding import Finding, Severity
-from pvefleet.facts.agent.alerts import ALERT_STATUS, ALERTS_DIRECTORY, Channel, NodeAlerts, parse_alert_status
+from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, Channel
 from pvefleet.facts.agent.black_box import FOLDER
 from pvefleet.facts.sources import Answer, Answers
 from pvefleet.features.agent.alert_test_command import try_channels
@@ -19,6 +19,7 @@ from pvefleet.features.agent.alerts.event import AlertEvent, EventState
 from pvefleet.features.agent.alerts.outbox import RETRY_IS_DUE, Delivery, Outbox
 from pvefleet.features.agent.alerts.settings import AlertSettings, Hook, HttpTarget
 from pvefleet.features.agent.report import AlertTestReport
+from pvefleet.features.status.sources.alert_status import ALERT_STATUS, NodeAlerts, parse_alert_status
 from tests.support.alert_receiver import CANARY, Receiver, local_receiver
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
