@@ -71,9 +71,7 @@ class FakeNode:
         """Return the tasks that the fact source reports for this node."""
         result = self.run("/bin/sh", "-c", facts.SOURCES[0].shell)
         name = facts.SOURCES[0].name
-        parsed = facts.parse_detached_tasks(
-            Answers({name: Answer(result.returncode, result.stdout, result.stderr)}, 0.0, 0.0)
-        )
+        parsed = facts.TASKS.parse(Answers({name: Answer(result.returncode, result.stdout, result.stderr)}, 0.0, 0.0))
         assert parsed.or_none is not None, (parsed.problem, result)
         return parsed.value
 

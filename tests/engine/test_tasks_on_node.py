@@ -61,7 +61,7 @@ class FakeNode:
         """Return the tasks that the fact source reports for this node."""
         result = self.run(facts.SOURCES[0].shell)
         answer = Answer(result.returncode, result.stdout.encode(), result.stderr.encode())
-        parsed = facts.parse_detached_tasks(Answers({facts.SOURCES[0].name: answer}, 0.0, 0.0))
+        parsed = facts.TASKS.parse(Answers({facts.SOURCES[0].name: answer}, 0.0, 0.0))
         assert parsed.or_none is not None, (parsed.problem, result)
         return parsed.value
 

@@ -6,10 +6,9 @@ from dataclasses import dataclass
 
 from parsers import task_index
 from parsers.errors import ParseError
-from pvefleet.facts.agent.black_box import LAST_SEEN, LastSeen, parse_summary
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.agent.black_box import LAST_SEEN, parse_summary
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 from pvefleet.facts.task_logs import WITHOUT_ARGUMENTS
 
 _BOOTS, _HISTORY = "boot-records", "task-history"
@@ -38,16 +37,6 @@ done
 """
 
 
-def parse_boot_records(answers: Answers) -> Seen[tuple[LastSeen, ...]]:
-    """Return the summaries in a node's black box. There are none without the agent."""
-    return answers.read(_BOOTS, LAST_SEEN, lambda text: tuple(map(parse_summary, text.splitlines())))
-
-
-def parse_task_history(answers: Answers) -> Seen[TaskHistory]:
-    """Return all tasks that the node still lists."""
-    return answers.read(_HISTORY, TASK_DIRECTORY, read_history)
-
-
 def read_history(text: str) -> TaskHistory:
     """Parse the output of :data:`READ_HISTORY`."""
     extent, _, listing = text.partition("\n")
@@ -63,7 +52,9 @@ def read_history(text: str) -> TaskHistory:
     return TaskHistory(since, tuple(sorted(tasks.values(), key=lambda task: (task.upid.starttime, task.upid.pstart))))
 
 
-BOOT_RECORDS = ParsedSection(_BOOTS, (Source(_BOOTS, _READ_BOOTS, 4),), parse_boot_records)
-"""The black box's summary of every node, including the nodes that respond."""
-TASK_HISTORY = ParsedSection(_HISTORY, (Source(_HISTORY, READ_HISTORY, 4),), parse_task_history)
+BOOT_RECORDS = section_of(
+    Source(_BOOTS, _READ_BOOTS, 4), LAST_SEEN, lambda text: tuple(map(parse_summary, text.splitlines()))
+)
+"""The black box's summary of every node, including the nodes that respond. There are none without the agent."""
+TASK_HISTORY = section_of(Source(_HISTORY, READ_HISTORY, 4), TASK_DIRECTORY, read_history)
 """The node's last 500 to 1,000 Proxmox VE tasks."""

@@ -12,7 +12,8 @@ from parsers.errors import ParseError
 from pvefleet.facts.guests.configs import EXIT_IF_MISSING
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection, PollAnswers
-from pvefleet.facts.sources import Answers, Source, read_once
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source, read_once
 from pvefleet.facts.task_logs import WITHOUT_ARGUMENTS
 
 
@@ -161,11 +162,6 @@ def parse_jobs(answers: PollAnswers) -> Seen[tuple[BackupJob, ...]]:
     return answers.read(_JOBS.name, "/etc/pve/jobs.cfg, vzdump.cron", answers.alike.cached(_jobs))
 
 
-def parse_attempts(answers: Answers) -> Seen[tuple[BackupAttempt, ...]]:
-    """Return a node's last backup attempt for each guest and storage. Running tasks are omitted."""
-    return answers.read(_ATTEMPTS.name, f"the vzdump tasks in {_TASKS}", _attempts)
-
-
 def jobs_output(jobs_cfg: bytes, vzdump_cron: bytes) -> bytes:
     """Return what the source of BACKUP_JOBS prints on a node that has these two files."""
     jobs, cron = (data.decode("utf-8-sig", "replace").split("\n") for data in (jobs_cfg, vzdump_cron))
@@ -261,5 +257,5 @@ def _attempts(text: str) -> tuple[BackupAttempt, ...]:
 
 BACKUP_JOBS = ParsedSection("backup-jobs", (_JOBS,), parse_jobs, notes_only=True)
 """The backup jobs of the whole cluster."""
-BACKUP_TASKS = ParsedSection("backup-tasks", (_ATTEMPTS,), parse_attempts, notes_only=True)
-"""The result of the node's last backup of each guest to each storage."""
+BACKUP_TASKS = section_of(_ATTEMPTS, f"the vzdump tasks in {_TASKS}", _attempts, notes_only=True)
+"""The result of the node's last backup of each guest to each storage. Running tasks are omitted."""

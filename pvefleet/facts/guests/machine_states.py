@@ -19,10 +19,9 @@ from parsers.task_index import read_upid
 from pvefleet.core.native_errors import first_specific_error
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.guests.tasks import error_lines
-from pvefleet.facts.observation import Seen
 from pvefleet.facts.pve import pmxcfs
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
 RUNNING, IO_ERROR = "running", "io-error"
 BUSY = "busy"
@@ -116,11 +115,6 @@ class MachineStates:
     latest_tasks: Mapping[str, int] = field(default_factory=dict)
 
 
-def parse_machine_states(answers: Answers) -> Seen[MachineStates]:
-    """Return the states of the node's VMs and its failed starts."""
-    return answers.read(_NAME, "/run/qemu-server/*.qmp", _parse)
-
-
 def _parse(text: str) -> MachineStates:
     if not text.strip():
         return MachineStates()
@@ -185,5 +179,5 @@ def _onboot_guests(configs: dict[str, Any] | None) -> tuple[int, ...] | None:
     return tuple(sorted(int(vmid) for vmid, config in configs.items() if is_onboot(config or {})))
 
 
-MACHINE_STATES = ParsedSection(_NAME, (Source(_NAME, _READ, 4),), parse_machine_states, notes_only=True)
+MACHINE_STATES = section_of(Source(_NAME, _READ, 4), "/run/qemu-server/*.qmp", _parse, notes_only=True)
 """QEMU's state of each VM, and the failed starts. A recording without it replays with the state of the processes."""

@@ -13,6 +13,8 @@ from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 from pvefleet.facts.task_logs import WITHOUT_OPTIONS
 
+CONSOLE_TASKS = frozenset({"vncproxy", "spiceproxy", "vncshell", "spiceshell"})
+"""The task types of guest consoles and node shells. They last as long as the window is open and block nothing."""
 _NAME = "guest-task-logs"
 _FOLDER = "/var/log/pve/tasks"
 _TYPES = "(qm|vz)(start|stop|shutdown|reboot|rollback)|qmigrate|vzmigrate|startall|stopall|migrateall"

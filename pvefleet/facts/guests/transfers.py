@@ -17,10 +17,9 @@ from pvefleet.core.copy_progress import CopyProgress, average_rate, percent_of, 
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.guests.replication import LOGS, STATE
 from pvefleet.facts.guests.transfers_program import IO_UNIT, work_units
-from pvefleet.facts.observation import Seen
 from pvefleet.facts.runs.detached import FOLDER
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
 _NAME = "transfers"
 _TASK_LOGS = "/var/log/pve/tasks"
@@ -68,11 +67,6 @@ class Transfer:
         return f"/nodes/{fields[1]}/tasks/{self.attempt}" if fields[0] == "UPID" else ""
 
 
-def parse_transfers(answers: Answers) -> Seen[tuple[Transfer, ...]]:
-    """Return the node's running transfers."""
-    return answers.read(_NAME, "the running transfers", lambda text: tuple(map(_transfer, text.splitlines())))
-
-
 def _transfer(line: str) -> Transfer:
     try:
         row = json.loads(line)
@@ -91,4 +85,9 @@ def _transfer(line: str) -> Transfer:
         raise ParseError(_NAME, "expected the state of a transfer", excerpt=line[:80]) from None
 
 
-TRANSFERS = ParsedSection(_NAME, (Source(_NAME, _READ, 6),), parse_transfers, notes_only=True)
+TRANSFERS = section_of(
+    Source(_NAME, _READ, 6),
+    "the running transfers",
+    lambda text: tuple(map(_transfer, text.splitlines())),
+    notes_only=True,
+)

@@ -6,9 +6,8 @@ import re
 from dataclasses import dataclass
 
 from parsers.errors import ParseError
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,11 +53,6 @@ true
 SOURCES = (Source("next-boot", _READ, 2, quick=True, inline=True),)
 
 
-def parse_next_boot(answers: Answers) -> Seen[NextBoot]:
-    """Return the node's kernels, and whether the SSH session comes from the node itself."""
-    return answers.read("next-boot", "/boot", _parse)
-
-
 def _parse(text: str) -> NextBoot:
     by_label: dict[str, list[str]] = {"running": [], "installed": [], "pinned": [], "here": []}
     for line in text.splitlines():
@@ -73,5 +67,5 @@ def _parse(text: str) -> NextBoot:
     )
 
 
-NEXT_BOOT = ParsedSection("next-boot", SOURCES, parse_next_boot, notes_only=True)
+NEXT_BOOT = section_of(SOURCES[0], "/boot", _parse, notes_only=True)
 """The running kernel, the bootable kernels, and whether pvefleet itself is running on the node."""

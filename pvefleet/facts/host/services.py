@@ -14,6 +14,7 @@ from parsers.errors import ParseError
 from pvefleet.facts.host.machine import Machine
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
+from pvefleet.facts.single_source import section_of
 from pvefleet.facts.sources import Answers, Source
 from pvefleet.facts.task_logs import WITHOUT_OPTIONS
 
@@ -128,11 +129,6 @@ def _parse_states(text: str) -> Mapping[str, UnitStatus]:
     return units
 
 
-def parse_unit_journals(answers: Answers) -> Seen[Mapping[str, tuple[JournalEntry, ...]]]:
-    """Return the last messages since boot, oldest first, of each unit that should run and does not."""
-    return answers.read("unit-journals", "the journals of stopped services", _parse_journals)
-
-
 def _parse_journals(text: str) -> Mapping[str, tuple[JournalEntry, ...]]:
     before, *parts = f"\n{text}".split("\nunit ")
     if before.strip():
@@ -147,14 +143,14 @@ def _parse_journals(text: str) -> Mapping[str, tuple[JournalEntry, ...]]:
 
 
 UNIT_STATES = ParsedSection("stopped-daemons", (STATES_SOURCE,), parse_unit_states, notes_only=True)
-UNIT_JOURNALS = ParsedSection(
-    "unit-journals", (Source("unit-journals", _READ_JOURNALS, 4),), parse_unit_journals, notes_only=True
+UNIT_JOURNALS = section_of(
+    Source("unit-journals", _READ_JOURNALS, 4), "the journals of stopped services", _parse_journals, notes_only=True
 )
 """A report that requests this section quotes the journal in each finding about a service that is down."""
-LOOP_JOURNALS = ParsedSection(
-    "loop-journals",
-    (Source("loop-journals", _READ_LOOP_JOURNALS, 4),),
-    lambda answers: answers.read("loop-journals", "the journals of restarting services", _parse_journals),
+LOOP_JOURNALS = section_of(
+    Source("loop-journals", _READ_LOOP_JOURNALS, 4),
+    "the journals of restarting services",
+    _parse_journals,
     notes_only=True,
 )
 """The journals of the units that systemd has restarted repeatedly. Such a unit has its link most of the time."""

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
+from pvefleet.facts.single_source import section_of
 from pvefleet.facts.sources import Answers, Source
 
 
@@ -74,11 +75,6 @@ _KEPT_SECONDS = 300
 """pmxcfs removes an entry that is older."""
 
 
-def parse_root_disk(answers: Answers) -> Seen[RootDisk]:
-    """Return the usage of the root file system."""
-    return answers.read("root-disk", "stat -f /", read_disk_usage)
-
-
 def read_disk_usage(text: str) -> RootDisk:
     """Parse the block and inode counts that ``stat -f`` prints."""
     try:
@@ -114,15 +110,9 @@ def _seconds_without_entry(text: str, now: float) -> float | None:
     return min(now - max(starts), _KEPT_SECONDS) if len(starts) == 2 else None
 
 
-def _sources(name: str, shell: str, *, needs_pmxcfs: bool = False) -> tuple[Source]:
-    return (Source(name, shell, 2, needs_pmxcfs=needs_pmxcfs, quick=True, inline=True),)
-
-
-ROOT_DISK = ParsedSection(
-    "root-disk", _sources("root-disk", "stat -f -c '%S %b %f %a %c %d' /"), parse_root_disk, notes_only=True
-)
+_ROOT = Source("root-disk", "stat -f -c '%S %b %f %a %c %d' /", 2, quick=True, inline=True)
+_PUBLISHED = Source("statistics", _STATISTICS, 2, needs_pmxcfs=True, quick=True, inline=True)
+ROOT_DISK = section_of(_ROOT, "stat -f /", read_disk_usage, notes_only=True)
 """The used space and inodes of the root file system."""
-STATISTICS = ParsedSection(
-    "statistics", _sources("statistics", _STATISTICS, needs_pmxcfs=True), parse_statistics, notes_only=True
-)
+STATISTICS = ParsedSection("statistics", (_PUBLISHED,), parse_statistics, notes_only=True)
 """The usage of the CPUs and storages according to pvestatd."""

@@ -10,9 +10,8 @@ from __future__ import annotations
 import re
 
 from parsers.errors import ParseError
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
 LOG_PATTERN = r"^\[database\] crit: "
 """Matches the messages that pmxcfs logs about a failure of its database."""
@@ -31,11 +30,6 @@ _PID = re.compile(r"pid (\d+)\n")
 _ENTRY = re.compile(r"^\S+ \S+ pmxcfs\[(\d+)\]: \[database\] crit: (.*?)(?:#010)?$", re.MULTILINE)
 
 
-def parse_database_error(answers: Answers) -> Seen[str]:
-    """Return the database error that the running pmxcfs has logged; empty if there is none."""
-    return answers.read(_NAME, "the journal of pmxcfs", _error)
-
-
 def _error(text: str) -> str:
     if not text:
         return ""
@@ -47,7 +41,7 @@ def _error(text: str) -> str:
     return min(messages, key=lambda message: message.startswith("rollback"), default="")
 
 
-DATABASE_ERROR = ParsedSection(
-    _NAME, (Source(_NAME, _READ, 4, needs_pmxcfs=True),), parse_database_error, notes_only=True
+DATABASE_ERROR = section_of(
+    Source(_NAME, _READ, 4, needs_pmxcfs=True), "the journal of pmxcfs", _error, notes_only=True
 )
-"""The error after which the node's pmxcfs rejects all writes."""
+"""The error after which the node's pmxcfs rejects all writes; empty if it has logged none."""

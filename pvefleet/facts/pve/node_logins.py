@@ -10,9 +10,9 @@ from ipaddress import ip_address, ip_network
 
 from parsers.errors import ParseError
 from pvefleet.core.node_runtime.scripts import shell_script
-from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source, if_listed, read_generated, read_once
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source, if_listed, read_generated, read_once
 
 MIGRATION, REPLICATION = "migration", "replication"
 _CONFIG = "/etc/pve/datacenter.cfg"
@@ -104,14 +104,12 @@ def _read_logins(text: str) -> tuple[NodeLogin, ...]:
     return tuple(logins)
 
 
-def _parse_networks(answers: Answers) -> Seen[TransferNetworks]:
-    return answers.read(_NETWORKS.name, "the migration network", _read_networks)
-
-
-def _parse_logins(answers: Answers) -> Seen[tuple[NodeLogin, ...]]:
-    return answers.read(_LOGINS.name, "the SSH logins to the other nodes", _read_logins)
-
-
-TRANSFER_NETWORKS = ParsedSection("transfer-networks", (_NETWORKS,), _parse_networks, notes_only=True)
-NODE_LOGINS = ParsedSection("node-logins", (_LOGINS,), _parse_logins, notes_only=True, is_deferred=True)
+TRANSFER_NETWORKS = section_of(_NETWORKS, "the migration network", _read_networks, notes_only=True)
+NODE_LOGINS = ParsedSection(
+    "node-logins",
+    (_LOGINS,),
+    lambda answers: answers.read(_LOGINS.name, "the SSH logins to the other nodes", _read_logins),
+    notes_only=True,
+    is_deferred=True,
+)
 """Every node logs in to every other node, so only plans and diagnoses read this section."""

@@ -9,9 +9,8 @@ from parsers import task_log
 from parsers.errors import ParseError
 from pvefleet.core import failure_reason
 from pvefleet.core.node_runtime.scripts import shell_script
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 from pvefleet.facts.task_logs import WITHOUT_OPTIONS
 
 FOLDER = "/var/lib/pvefleet/tasks"
@@ -69,11 +68,6 @@ _READ = shell_script(__package__, "detached.sh", _SAID, TASKS=FOLDER, STAT=STAT,
 SOURCES = (Source(_NAME, _READ, 4),)
 
 
-def parse_detached_tasks(answers: Answers) -> Seen[tuple[DetachedTask, ...]]:
-    """Return the node's detached tasks, including those that have ended."""
-    return answers.read(_NAME, FOLDER, _parse)
-
-
 def _parse(text: str) -> tuple[DetachedTask, ...]:
     lines = text.splitlines()
     starts = [index for index, line in enumerate(lines) if line.startswith("task ")]
@@ -110,5 +104,5 @@ def _failure_line(printed: list[str], exit_: str, upid: str) -> str:
     return failure_reason.failure_reason(printed) if exit_ not in ("", "0") else ""
 
 
-TASKS = ParsedSection("tasks", SOURCES, parse_detached_tasks)
+TASKS = section_of(SOURCES[0], FOLDER, _parse, name="tasks")
 """Native commands that were started detached on the node, and their results."""

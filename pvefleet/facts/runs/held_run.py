@@ -11,9 +11,8 @@ from parsers.errors import ParseError
 from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint, read_fingerprint
 from pvefleet.core.node_runtime.revert_timer import FIRED
 from pvefleet.core.node_runtime.scripts import shell_script
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
 FOLDER = "/var/lib/pvefleet"
 """The directory in which a node keeps its lease and the run journals."""
@@ -101,11 +100,6 @@ _READ_LEASE = shell_script(__package__, "held_run.sh", BASE=FOLDER, FIRED=FIRED)
 SOURCES = (Source(_NAME, f"! {HAS_LEASE} || ({_READ_LEASE})", 3, quick=True, inline=True),)
 
 
-def parse_held_run(answers: Answers) -> Seen[HeldRun | None]:
-    """Return the run that holds the node's lease. The value is None if the lease is free."""
-    return answers.read(_NAME, f"{FOLDER}/lease", _parse)
-
-
 def _parse(text: str) -> HeldRun | None:
     if not text.strip():
         return None
@@ -142,5 +136,5 @@ def _object(text: str) -> dict[str, Any]:
     return {}
 
 
-RUNS = ParsedSection("runs", SOURCES, parse_held_run, notes_only=True)
-"""The run that holds the node's lease."""
+RUNS = section_of(SOURCES[0], f"{FOLDER}/lease", _parse, name="runs", notes_only=True)
+"""The run that holds the node's lease; None if the lease is free."""

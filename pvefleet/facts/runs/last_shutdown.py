@@ -6,10 +6,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from parsers.errors import ParseError
-from pvefleet.facts.observation import Seen
 from pvefleet.facts.runs.held_run import FOLDER
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
 MARKER_FILE = f"{FOLDER}/last-shutdown"
 """One line: ``RUN STATE BOOT_ID SECONDS [EARLIER_RUN...]``."""
@@ -66,11 +65,6 @@ done
 """
 
 
-def parse_marker(answers: Answers) -> Seen[ShutdownMarker | None]:
-    """Return the node's marker. The value is None if the node has never taken part in a cluster shutdown."""
-    return answers.read(_NAME, MARKER_FILE, _parse)
-
-
 def _parse(text: str) -> ShutdownMarker | None:
     if not text.strip():
         return None
@@ -82,5 +76,5 @@ def _parse(text: str) -> ShutdownMarker | None:
         raise ParseError(_NAME, "expected a run, its state, a boot ID and a time", excerpt=line[:80]) from error
 
 
-LAST_SHUTDOWN = ParsedSection(_NAME, (Source(_NAME, _READ, 2, quick=True, inline=True),), parse_marker, notes_only=True)
-"""The marker of the last cluster shutdown in which the node took part."""
+LAST_SHUTDOWN = section_of(Source(_NAME, _READ, 2, quick=True, inline=True), MARKER_FILE, _parse, notes_only=True)
+"""The marker of the last cluster shutdown in which the node took part; None if there was none."""

@@ -6,11 +6,11 @@ from enum import StrEnum
 
 from parsers.errors import ParseError
 from pvefleet.facts.host.neighbors import NEIGHBORS
-from pvefleet.facts.observation import Seen
 from pvefleet.facts.pve.database_error import DATABASE_ERROR
 from pvefleet.facts.runs.held_run import FOLDER
-from pvefleet.facts.section import ParsedSection, Section
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.section import Section
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 
 _MIN_FREE_BYTES = 64 * 2**10
@@ -36,11 +36,6 @@ class RunStorage(StrEnum):
     READ_ONLY = "is read-only"
 
 
-def parse_run_storage(answers: Answers) -> Seen[RunStorage]:
-    """Return the state of the file system that holds the lease."""
-    return answers.read("run-storage", f"stat -f {FOLDER}", _parse)
-
-
 def _parse(text: str) -> RunStorage:
     if text.strip() == "read-only":
         return RunStorage.READ_ONLY
@@ -55,7 +50,7 @@ def _parse(text: str) -> RunStorage:
     return RunStorage.NO_INODES if inodes and not free_inodes else RunStorage.WRITABLE
 
 
-RUN_STORAGE = ParsedSection("run-storage", (Source("run-storage", _COMMAND, 3),), parse_run_storage)
+RUN_STORAGE = section_of(Source("run-storage", _COMMAND, 3), f"stat -f {FOLDER}", _parse)
 """The state of the file system that holds the lease and the run journals."""
 PLAN_SECTIONS = frozenset[Section]({RUN_STORAGE, DATABASE_ERROR, MAPPED_DEVICES, NEIGHBORS})
 """What every plan reads besides the sections of its procedure: whether the nodes can write, and who serves them."""

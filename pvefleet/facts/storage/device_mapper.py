@@ -10,10 +10,9 @@ import re
 from dataclasses import dataclass
 
 from parsers.errors import ParseError
-from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import exec_unless_stuck
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
 ACTIVE, INACTIVE = "active", "inactive"
 
@@ -100,11 +99,6 @@ _RAID_TARGETS = {
 """*health* has a letter for each image: A if it is in sync, a if it is not yet, and another one if it has failed."""
 
 
-def parse_mapped_devices(answers: Answers) -> Seen[MappedDevices]:
-    """Return the node's thin pools, multipath devices and RAID volumes."""
-    return answers.read(_MAPPED.name, "dmsetup status", _mapped_devices)
-
-
 def _mapped_devices(text: str) -> MappedDevices:
     pools, multipath, volumes = [], [], []
     disks = dict(_DISK.findall(text))
@@ -150,5 +144,5 @@ def _thin_pool(mapped_name: str, status: str) -> ThinPool:
     return ThinPool(group, name, usage[5], data, metadata, "needs_check" in status.split())
 
 
-MAPPED_DEVICES = ParsedSection("device-mapper", (_MAPPED,), parse_mapped_devices, notes_only=True)
+MAPPED_DEVICES = section_of(_MAPPED, "dmsetup status", _mapped_devices, name="device-mapper", notes_only=True)
 """The usage of the node's thin pools, the paths of its multipath devices, and the images of its RAID volumes."""

@@ -11,8 +11,8 @@ from pvefleet.core.storage.listing import awk_listers
 from pvefleet.core.storage.types import known_types
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import split_probes, with_probes
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source, if_listed, read_once
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source, if_listed, read_once
 
 LocalVolumes = Mapping[str, Seen[frozenset[str]]]
 """By storage, the last component of each volume's name. Only ZFS, LVM, Btrfs and directory storages are listed."""
@@ -67,9 +67,5 @@ def _read_storages(text: str) -> LocalVolumes:
     return {name: probes.read(f"storage-{name}", f"the volumes of storage {name}", _read_names) for name in storages}
 
 
-def _parse(answers: Answers) -> Seen[LocalVolumes]:
-    return answers.read(_NAME, "the volumes of the local storages", _read_storages)
-
-
 _SOURCE = Source(_NAME, with_probes(_NAME, 5, _LIST), 8, needs_pmxcfs=True)
-LOCAL_VOLUMES = ParsedSection(_NAME, (_SOURCE,), _parse, notes_only=True)
+LOCAL_VOLUMES = section_of(_SOURCE, "the volumes of the local storages", _read_storages, notes_only=True)

@@ -10,9 +10,8 @@ import re
 import shlex
 from collections.abc import Mapping
 
-from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Source
 
 _PLUGINS = "/usr/share/perl5/PVE/Storage/Custom"
 _PROGRAM = r"""
@@ -38,11 +37,11 @@ def without_sharing(text: str) -> str:
     return _LINE.sub("", text)
 
 
-def parse_plugin_sharing(answers: Answers) -> Seen[Mapping[str, bool]]:
-    """Return whether each storage is shared; empty if the node has no third-party plugin or Perl did not answer."""
-    return answers.read(_SOURCE.name, "the storage plugins", read_sharing, exits=(0, 1))
-
-
 _SOURCE = Source("plugin-sharing", PRINT_SHARING, 5, needs_pmxcfs=True)
-PLUGIN_SHARING = ParsedSection("plugin-sharing", (_SOURCE,), parse_plugin_sharing, notes_only=True)
-"""The answer alone, for a plan that does not need ``pvesm status``."""
+PLUGIN_SHARING = ParsedSection(
+    "plugin-sharing",
+    (_SOURCE,),
+    lambda answers: answers.read(_SOURCE.name, "the storage plugins", read_sharing, exits=(0, 1)),
+    notes_only=True,
+)
+"""Whether each storage is shared, without ``pvesm status``; empty without a third-party plugin or Perl's answer."""

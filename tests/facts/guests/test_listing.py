@@ -18,7 +18,7 @@ from pvefleet.facts.guests import listing as guests
 from pvefleet.facts.guests.listing import GuestProcesses, LocalGuest, LocalGuests
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.sources import Answer, Answers
-from pvefleet.features.guest_power.sources.instances import GUEST_INSTANCES, parse_guest_instances
+from pvefleet.features.guest_power.sources.instances import GUEST_INSTANCES
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 SOCKETS = """\
@@ -93,7 +93,7 @@ def test_vm_that_pvestatd_starts_to_query_cpu_flags_is_not_a_guest(node: Node, p
 
     answers = node.answers()
 
-    assert (guests.processes(answers).problem, parse_guest_instances(answers).value) == (None, {100: pid})
+    assert (guests.processes(answers).problem, GUEST_INSTANCES.parse(answers).value) == (None, {100: pid})
     assert node.running().vms == {100}
 
 

@@ -18,7 +18,7 @@ import pytest
 
 from lab.pve import guest_process
 from pvefleet.facts.guests import machine_states_program as program
-from pvefleet.facts.guests.machine_states import MachineStates, parse_machine_states
+from pvefleet.facts.guests.machine_states import MACHINE_STATES, MachineStates
 from pvefleet.facts.sources import Answer, Answers
 
 pytestmark = pytest.mark.clocked
@@ -71,7 +71,7 @@ class Node:
     def states(self, slowdown: float = 5) -> MachineStates:
         text = json.dumps(program.Probe(slowdown, "/probe", str(self.root)).report())
         assert "secret" not in text
-        parsed = parse_machine_states(Answers({"machine-states": Answer(0, text.encode(), b"")}, 0, 0))
+        parsed = MACHINE_STATES.parse(Answers({"machine-states": Answer(0, text.encode(), b"")}, 0, 0))
         assert parsed.or_none is not None
         return parsed.value
 

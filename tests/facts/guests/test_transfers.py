@@ -11,7 +11,7 @@ import pytest
 
 from pvefleet.core.copy_progress import describe_progress
 from pvefleet.facts.guests.replication import LOGS, STATE
-from pvefleet.facts.guests.transfers import TRANSFERS, Transfer, TransferKind, parse_transfers
+from pvefleet.facts.guests.transfers import TRANSFERS, Transfer, TransferKind
 from pvefleet.facts.runs.detached import FOLDER
 from pvefleet.facts.sources import Answer, Answers
 
@@ -41,7 +41,7 @@ def read_transfers(root: Path) -> tuple[Transfer, ...]:
     for directory in ("/var/log/pve/tasks", LOGS, FOLDER):
         script = script.replace(directory, str(root))
     output = subprocess.check_output(["sh", "-c", script])
-    transfers = parse_transfers(Answers({"transfers": Answer(0, output, b"")}, 0.0, 0.0)).value
+    transfers = TRANSFERS.parse(Answers({"transfers": Answer(0, output, b"")}, 0.0, 0.0)).value
     assert transfers is not None
     return transfers
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts.host.neighbors import NEIGHBORS, parse_neighbors
+from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.sources import Answer, Answers
 
 CAPTURES = Path(__file__).parents[2] / "fixtures/iproute2-neighbors/ip"
@@ -20,9 +20,9 @@ def answered(status: int, output: bytes) -> Answers:
 @pytest.mark.parametrize(("case", "expected"), [("empty", {}), ("several", SEVERAL)])
 def test_only_resolved_neighbors_are_read(case: str, expected: dict[str, str]) -> None:
     assert (CAPTURES / f"{case}.cmd").read_text().strip() == NEIGHBORS.sources[0].shell
-    assert parse_neighbors(answered(0, (CAPTURES / f"{case}.out").read_bytes())).value == expected
+    assert NEIGHBORS.parse(answered(0, (CAPTURES / f"{case}.out").read_bytes())).value == expected
 
 
 @pytest.mark.parametrize(("status", "output"), [(1, b""), (0, b""), (0, b'[{"lladdr": 1}]'), (0, b"3")])
 def test_a_failed_or_unexpected_listing_is_unknown(status: int, output: bytes) -> None:
-    assert parse_neighbors(answered(status, output)).or_none is None
+    assert NEIGHBORS.parse(answered(status, output)).or_none is None

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts.host.next_boot import NEXT_BOOT, SOURCES, NextBoot, parse_next_boot
+from pvefleet.facts.host.next_boot import NEXT_BOOT, SOURCES, NextBoot
 from pvefleet.model.nodes.next_boot import kernel_findings
 from tests.support.in_memory.world import World
 from tests.support.local_sources import run_sources
@@ -21,7 +21,7 @@ def read_next_boot(node: Path, login: str = "192.0.2.9 50000 192.0.2.1 22") -> N
     (node / "osrelease").write_text(f"{OLD}\n")
     shell = SOURCES[0].shell.replace("/proc/sys/kernel", str(node)).replace("/boot/", f"{node}/boot/")
     shell = f"SSH_CONNECTION='{login}'\n{shell.replace('/etc/kernel', f'{node}/kernel')}"
-    found = parse_next_boot(run_sources(replace(SOURCES[0], shell=shell))).value
+    found = NEXT_BOOT.parse(run_sources(replace(SOURCES[0], shell=shell))).value
     assert found is not None
     return found
 

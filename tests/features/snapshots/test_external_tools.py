@@ -28,7 +28,7 @@ from pvefleet.features.guests.selector import parse
 from pvefleet.features.snapshots.external_tools import tool_of_snapshot
 from pvefleet.features.snapshots.orphans import find_orphans
 from pvefleet.features.snapshots.report import OrphansReport
-from pvefleet.features.snapshots.sources.zfs_references import ZFS_REFERENCES, ZfsReferences, parse_references
+from pvefleet.features.snapshots.sources.zfs_references import ZFS_REFERENCES, ZfsReferences
 from pvefleet.features.snapshots.view import print_orphans
 from tests.support.in_memory.world import World, make_storage_world
 
@@ -41,7 +41,7 @@ def orphans(cluster: World) -> OrphansReport:
 
 
 def references(output: bytes, status: int = 0) -> Seen[ZfsReferences]:
-    return parse_references(Answers({"zfs-references": Answer(status, output, b"")}, 0.0, 0.0))
+    return ZFS_REFERENCES.parse(Answers({"zfs-references": Answer(status, output, b"")}, 0.0, 0.0))
 
 
 @pytest.mark.parametrize("vmid_in_use", [False, True])

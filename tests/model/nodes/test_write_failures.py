@@ -12,7 +12,7 @@ import pytest
 from pvefleet.core.finding import Severity
 from pvefleet.engine import planning
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.pve.database_error import DATABASE_ERROR, parse_database_error
+from pvefleet.facts.pve.database_error import DATABASE_ERROR
 from pvefleet.facts.section import Section
 from pvefleet.features.ha.status_command import ha_status
 from pvefleet.features.snapshots.create import CreateSnapshots
@@ -121,7 +121,7 @@ def read_source(directory: Path, journalctl: str, *, is_outdated: bool) -> Seen[
     os.utime(directory / "lrm_status", (time, time))
     (source,) = DATABASE_ERROR.sources
     shell = source.shell.replace("/run/", "@/").replace("/etc/pve/local/", "@/").replace("@/", f"{directory}/")
-    return parse_database_error(run_sources(replace(source, shell=f"journalctl() {{ {journalctl}; }}\n{shell}")))
+    return DATABASE_ERROR.parse(run_sources(replace(source, shell=f"journalctl() {{ {journalctl}; }}\n{shell}")))
 
 
 @pytest.mark.parametrize(("is_outdated", "expected"), [(True, ERROR), (False, "")])

@@ -7,9 +7,8 @@ import shlex
 from parsers.errors import ParseError
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.changes.document import NodeChanges, decode
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
 PROGRAM_MODULE = f"{__package__}.program"
 
@@ -22,11 +21,10 @@ def parse_node_changes(text: str) -> NodeChanges:
         raise ParseError("changes", f"unexpected document: {error}") from error
 
 
-def _parse(answers: Answers) -> Seen[NodeChanges]:
-    return answers.read("changes", "the configuration of the node", parse_node_changes)
-
-
 _PROGRAM = python_program(PROGRAM_MODULE, "print_report()")
-CHANGES = ParsedSection(
-    "changes", (Source("changes", f"exec python3 -I -S -c {shlex.quote(_PROGRAM)}", 15),), _parse, notes_only=True
+CHANGES = section_of(
+    Source("changes", f"exec python3 -I -S -c {shlex.quote(_PROGRAM)}", 15),
+    "the configuration of the node",
+    parse_node_changes,
+    notes_only=True,
 )

@@ -5,9 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from parsers.errors import ParseError
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
 FOLDER = "/var/lib/pvefleet/fallback"
 """Holds the new and the old configuration, the plan, the script and, once the revert is armed, the deadline."""
@@ -78,11 +77,6 @@ done
 SOURCES = (Source(_NAME, _READ, 4),)
 
 
-def parse_fallback(answers: Answers) -> Seen[FallbackFacts]:
-    """Return the state of the node's automatic revert."""
-    return answers.read(_NAME, FOLDER, _parse)
-
-
 def _parse(text: str) -> FallbackFacts:
     files: list[str] = []
     found: dict[str, str] = {}
@@ -116,5 +110,5 @@ def _integer(text: str | None) -> int | None:
         raise ParseError(_NAME, "expected an integer", excerpt=text[:80]) from error
 
 
-FALLBACK = ParsedSection("fallback", SOURCES, parse_fallback)
+FALLBACK = section_of(SOURCES[0], FOLDER, _parse, name="fallback")
 """The files and timers that are staged or armed to restore an old corosync.conf automatically."""

@@ -8,6 +8,7 @@ from parsers import task_index
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
+from pvefleet.facts.single_source import section_of
 from pvefleet.facts.sources import Answers, Source, read_once
 
 UPDATE = "update"
@@ -81,10 +82,6 @@ def _tasks(answers: Answers) -> Seen[tuple[GuestAction, ...]]:
     return answers.read("guest-action-tasks", _DIRECTORY, lambda text: _parse_tasks(text, answers.ended))
 
 
-def _updates(answers: Answers) -> Seen[tuple[GuestAction, ...]]:
-    return answers.read("guest-updates", _CLUSTER_LOG, _parse_updates)
-
-
 ACTION_TASKS = ParsedSection("guest-action-tasks", (Source("guest-action-tasks", _TASKS, 4),), _tasks)
-UPDATES = ParsedSection("guest-updates", (Source("guest-updates", _UPDATES, 4, needs_pmxcfs=True),), _updates)
+UPDATES = section_of(Source("guest-updates", _UPDATES, 4, needs_pmxcfs=True), _CLUSTER_LOG, _parse_updates)
 """The updates of VMs among the last 50 messages of the cluster log."""

@@ -8,9 +8,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers.errors import ParseError
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,14 +38,8 @@ class BlockDevice:
             yield from child.with_descendants()
 
 
-_NAME = "block-devices"
 # lsblk reads sysfs and udev's database, so it wakes no disk. Loop devices and ZFS volumes are excluded.
 _READ = "lsblk -J -e 7,230 -o NAME,KNAME,TYPE,FSTYPE,LABEL,MOUNTPOINT,SERIAL,WWN || :"
-
-
-def parse_block_devices(answers: Answers) -> Seen[tuple[BlockDevice, ...]]:
-    """Return the node's disks; none if ``lsblk`` is missing or lists nothing."""
-    return answers.read(_NAME, "lsblk", _disks)
 
 
 def _disks(text: str) -> tuple[BlockDevice, ...]:
@@ -68,5 +61,5 @@ def _device(entry: dict[str, Any]) -> BlockDevice:
     )
 
 
-BLOCK_DEVICES = ParsedSection(_NAME, (Source(_NAME, _READ, 4),), parse_block_devices, notes_only=True)
+BLOCK_DEVICES = section_of(Source("block-devices", _READ, 4), "lsblk", _disks, notes_only=True)
 """The node's disks and what is built on them. It starts a process, so ``cluster.status`` does not read it."""

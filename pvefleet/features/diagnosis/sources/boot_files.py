@@ -11,9 +11,8 @@ from typing import Any
 
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.host.next_boot import kernel_sort_key
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source, from_json
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source, from_json
 
 KERNEL, INITRD = "vmlinuz-", "initrd.img-"
 """The prefixes of a kernel's two files, which the version follows."""
@@ -129,10 +128,6 @@ def _systemd_boot(menus: Mapping[str, Sequence[str]], images: Mapping[str, int])
     return entries, max(matching or entries, key=kernel_sort_key, default="")
 
 
-def _parse(answers: Answers) -> Seen[BootFiles]:
-    return answers.read("boot-files", "/boot and the ESPs", lambda text: from_json("boot-files", text, _boot_files))
-
-
 _SOURCE = Source("boot-files", exclusive("boot-files", python_command("files_program")), SECONDS)
-BOOT_FILES = ParsedSection("boot-files", (_SOURCE,), _parse)
+BOOT_FILES = section_of(_SOURCE, "/boot and the ESPs", lambda text: from_json("boot-files", text, _boot_files))
 """The kernels in /boot, and the boot loader's menus."""

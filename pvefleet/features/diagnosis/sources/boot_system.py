@@ -9,9 +9,8 @@ from dataclasses import dataclass
 from parsers import jcbridge
 from parsers.errors import ParseError
 from pvefleet.core.node_runtime.scripts import shell_script
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 from pvefleet.features.diagnosis.sources.boot_files import SECONDS, exclusive
 
 
@@ -192,33 +191,15 @@ def _encryption_roots(text: str) -> Iterator[EncryptionRoot]:
         yield EncryptionRoot(name, key, holds_root, bool(lines["hook" if holds_root else "unit"]))
 
 
-def _parse_dkms(answers: Answers) -> Seen[tuple[DkmsModule, ...]]:
-    return answers.read("boot-dkms", "dkms status", _dkms)
-
-
-def _parse_fstab(answers: Answers) -> Seen[tuple[FstabEntry, ...]]:
-    return answers.read("boot-fstab", "/etc/fstab", _fstab)
-
-
-def _parse_units(answers: Answers) -> Seen[tuple[OrderingCycle, ...]]:
-    return answers.read("boot-units", "systemd-analyze verify", _cycles)
-
-
-def _parse_hostname(answers: Answers) -> Seen[BootHostname]:
-    return answers.read("boot-hostname", "/etc/hostname and /etc/hosts", _hostname)
-
-
-def _parse_keys(answers: Answers) -> Seen[tuple[EncryptionRoot, ...]]:
-    return answers.read("boot-keys", "zfs list -o keylocation", lambda text: tuple(_encryption_roots(text)))
-
-
-DKMS = ParsedSection("boot-dkms", (Source("boot-dkms", _DKMS, SECONDS),), _parse_dkms)
+DKMS = section_of(Source("boot-dkms", _DKMS, SECONDS), "dkms status", _dkms)
 """The installed DKMS modules of all kernels."""
-FSTAB = ParsedSection("boot-fstab", (Source("boot-fstab", _FSTAB, SECONDS),), _parse_fstab)
+FSTAB = section_of(Source("boot-fstab", _FSTAB, SECONDS), "/etc/fstab", _fstab)
 """The entries of /etc/fstab, and whether their devices, datasets and images exist."""
-ORDERING_CYCLES = ParsedSection("boot-units", (Source("boot-units", _UNITS, SECONDS),), _parse_units)
+ORDERING_CYCLES = section_of(Source("boot-units", _UNITS, SECONDS), "systemd-analyze verify", _cycles)
 """The cycles that systemd finds when it plans a boot from the unit files on disk."""
-BOOT_HOSTNAME = ParsedSection("boot-hostname", (Source("boot-hostname", _HOSTNAME, SECONDS),), _parse_hostname)
+BOOT_HOSTNAME = section_of(Source("boot-hostname", _HOSTNAME, SECONDS), "/etc/hostname and /etc/hosts", _hostname)
 """The host name of the next boot, and its addresses."""
-ENCRYPTION_ROOTS = ParsedSection("boot-keys", (Source("boot-keys", _KEYS, SECONDS),), _parse_keys)
+ENCRYPTION_ROOTS = section_of(
+    Source("boot-keys", _KEYS, SECONDS), "zfs list -o keylocation", lambda text: tuple(_encryption_roots(text))
+)
 """The ZFS keys that are loaded now, and that a boot discards."""

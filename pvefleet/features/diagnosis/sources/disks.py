@@ -11,7 +11,7 @@ from parsers.errors import ParseError
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
 from pvefleet.facts.probes import MARKER_PREFIX, split_probes, with_probes
-from pvefleet.facts.section import ParsedSection
+from pvefleet.facts.single_source import section_of
 from pvefleet.facts.sources import Answers, Source
 
 
@@ -74,11 +74,6 @@ _MAX_COUNT = 1 << 31
 """A larger value is a counter that the firmware has decremented below zero, or has filled with other data."""
 
 
-def parse_disks(answers: Answers) -> Seen[tuple[Disk, ...]]:
-    """Return the node's disks."""
-    return answers.read(_HEALTH.name, "the health of the disks", _disks)
-
-
 def _disks(text: str) -> tuple[Disk, ...]:
     probes = split_probes(text)
     listing = probes.read("script", "/sys/block", str).or_none or ""
@@ -134,5 +129,5 @@ def _plausible(count: int) -> int:
     return count if count < _MAX_COUNT else 0
 
 
-DISKS = ParsedSection("disk-health", (_HEALTH,), parse_disks, notes_only=True)
+DISKS = section_of(_HEALTH, "the health of the disks", _disks, notes_only=True)
 """The state and SMART health of each disk. Sleeping disks are not woken."""

@@ -5,9 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from parsers.errors import ParseError
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,11 +32,6 @@ done 2>/dev/null
 _ISCSI = Source("iscsi-sessions", _SESSIONS, 3)
 
 
-def parse_iscsi_sessions(answers: Answers) -> Seen[tuple[IscsiSession, ...]]:
-    """Return the sessions of the kernel's iSCSI initiator."""
-    return answers.read(_ISCSI.name, "/sys/class/iscsi_session", _sessions)
-
-
 def _sessions(text: str) -> tuple[IscsiSession, ...]:
     sessions = []
     for line in text.splitlines():
@@ -48,5 +42,5 @@ def _sessions(text: str) -> tuple[IscsiSession, ...]:
     return tuple(sessions)
 
 
-ISCSI_SESSIONS = ParsedSection("iscsi-sessions", (_ISCSI,), parse_iscsi_sessions, notes_only=True)
+ISCSI_SESSIONS = section_of(_ISCSI, "/sys/class/iscsi_session", _sessions, notes_only=True)
 """The node's iSCSI sessions."""

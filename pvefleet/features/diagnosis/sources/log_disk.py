@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from pvefleet.facts.host.usage import RootDisk, read_disk_usage
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.host.usage import read_disk_usage
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
-
-def parse_log_disk(answers: Answers) -> Seen[RootDisk]:
-    """Return the usage of the file system that holds /var/log. Usually, that is the root file system."""
-    return answers.read("log-disk", "stat -f /var/log", read_disk_usage)
-
-
-LOG_DISK = ParsedSection(
-    "log-disk", (Source("log-disk", "stat -f -c '%S %b %f %a %c %d' /var/log", 5),), parse_log_disk, notes_only=True
+LOG_DISK = section_of(
+    Source("log-disk", "stat -f -c '%S %b %f %a %c %d' /var/log", 5),
+    "stat -f /var/log",
+    read_disk_usage,
+    notes_only=True,
 )
 """The used space and inodes of the file system of the task logs."""

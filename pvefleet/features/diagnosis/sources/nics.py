@@ -6,9 +6,8 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source, from_json
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source, from_json
 from pvefleet.features.diagnosis.sources.boot_files import SECONDS, python_command
 
 _ASSIGNED_BY_UDEV = re.compile(r"(en[opsP]|nic)[0-9]")
@@ -64,9 +63,9 @@ def _boot_nics(data: Any) -> BootNics:
     return BootNics(tuple(nics), other_names)
 
 
-def _parse(answers: Answers) -> Seen[BootNics]:
-    return answers.read("boot-nics", "the names of the NICs", lambda text: from_json("boot-nics", text, _boot_nics))
-
-
-BOOT_NICS = ParsedSection("boot-nics", (Source("boot-nics", python_command("nics_program"), SECONDS),), _parse)
+BOOT_NICS = section_of(
+    Source("boot-nics", python_command("nics_program"), SECONDS),
+    "the names of the NICs",
+    lambda text: from_json("boot-nics", text, _boot_nics),
+)
 """The physical NICs with their expected names."""

@@ -15,6 +15,7 @@ from parsers import jcbridge
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import split_probes, with_probes
 from pvefleet.facts.section import ParsedSection
+from pvefleet.facts.single_source import section_of
 from pvefleet.facts.sources import Answers, Source
 from pvefleet.facts.storage.zfs_pools import DEGRADED, ONLINE, STATES_SOURCE, for_each_pool, imported_pools
 
@@ -88,11 +89,6 @@ def parse_pool_states(answers: Answers) -> tuple[Seen[Mapping[str, str]], Seen[P
     )
 
 
-def parse_pool_errors(answers: Answers) -> Seen[PoolDetails]:
-    """Return the details of the pools that are ONLINE."""
-    return answers.read(_ONLINE.name, "zpool status", _details)
-
-
 def _details(text: str) -> PoolDetails:
     probes = split_probes(text)
     statuses = {
@@ -132,5 +128,5 @@ def _device(row: Mapping[str, Any], role: str, *, is_root: bool) -> PoolDevice:
 POOL_STATES = ParsedSection("pool-states", (STATES_SOURCE, _UNHEALTHY), parse_pool_states, notes_only=True)
 """The state of each ZFS pool, and the devices of unhealthy pools. A healthy node runs no program for it."""
 
-POOL_ERRORS = ParsedSection("pool-errors", (_ONLINE,), parse_pool_errors, notes_only=True)
+POOL_ERRORS = section_of(_ONLINE, "zpool status", _details, notes_only=True)
 """The error counters of the ZFS pools that are ONLINE."""

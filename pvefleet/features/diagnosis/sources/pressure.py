@@ -7,9 +7,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from parsers.errors import ParseError
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
 HIGH_IO_PERCENT = 30
 
@@ -67,11 +66,6 @@ class Pressure:
     disks: tuple[DiskLoad, ...] = ()
 
 
-def parse_pressure(answers: Answers) -> Seen[Pressure]:
-    """Return the node's memory and I/O pressure."""
-    return answers.read("pressure", "/proc/pressure", _parse)
-
-
 def _parse(text: str) -> Pressure:
     stalls: dict[str, Stalled] = {}
     memory: dict[str, int] = {}
@@ -112,4 +106,4 @@ def _load(name: str, samples: Sequence[tuple[int, int, int]], seconds: float) ->
     return DiskLoad(name, min(busy_ms / seconds / 10, 100), waited_ms / requests if requests else None)
 
 
-PRESSURE = ParsedSection("pressure", (Source("pressure", _READ, 8),), parse_pressure, notes_only=True)
+PRESSURE = section_of(Source("pressure", _READ, 8), "/proc/pressure", _parse, notes_only=True)

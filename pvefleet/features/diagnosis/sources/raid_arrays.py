@@ -5,9 +5,8 @@ from __future__ import annotations
 import re
 
 from parsers.errors import ParseError
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 from pvefleet.facts.storage.device_mapper import INACTIVE, RaidArray
 
 _MDSTAT = Source("mdstat", "[ ! -e /proc/mdstat ] || cat /proc/mdstat", 3)
@@ -16,11 +15,6 @@ _ARRAY = re.compile(r"^(md\S*) : (\S+)(?: \([a-z-]+\))?(?: ([^\s\[]+)(?!\S))?(.*
 _MEMBER = re.compile(r"(\S+)\[\d+\]((?:\([A-Z]\))*)")
 _CONTAINER = re.compile(r"super external:\w")
 """An IMSM or DDF container holds only metadata and is always inactive. The arrays in it have ``external:/mdN/M``."""
-
-
-def parse_arrays(answers: Answers) -> Seen[tuple[RaidArray, ...]]:
-    """Return the node's md arrays. jc parses only ``mdadm --detail``, which needs mdadm and reads the disks."""
-    return answers.read(_MDSTAT.name, "/proc/mdstat", _arrays)
 
 
 def _arrays(text: str) -> tuple[RaidArray, ...]:
@@ -39,5 +33,5 @@ def _arrays(text: str) -> tuple[RaidArray, ...]:
     return tuple(arrays)
 
 
-RAID_ARRAYS = ParsedSection("md-raid", (_MDSTAT,), parse_arrays, notes_only=True)
-"""The node's md arrays."""
+RAID_ARRAYS = section_of(_MDSTAT, "/proc/mdstat", _arrays, name="md-raid", notes_only=True)
+"""The node's md arrays. jc parses only ``mdadm --detail``, which needs mdadm and reads the disks."""

@@ -12,9 +12,8 @@ from dataclasses import dataclass
 
 from parsers import task_index
 from parsers.errors import ParseError
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 from pvefleet.facts.task_logs import OPTIONS_FOLLOW
 
 MIN_SILENT_SECONDS = 60
@@ -134,11 +133,6 @@ class SilentTask:
     blocked: tuple[BlockedProcess, ...]
 
 
-def parse_silent_tasks(answers: Answers) -> Seen[tuple[SilentTask, ...]]:
-    """Return the running tasks whose logs have been silent for at least :data:`MIN_SILENT_SECONDS`."""
-    return answers.read("silent-tasks", f"{_FOLDER}/active", lambda text: tuple(map(_task, text.splitlines())))
-
-
 def _task(line: str) -> SilentTask:
     try:
         row = json.loads(line)
@@ -157,4 +151,9 @@ def _task(line: str) -> SilentTask:
         raise ParseError("silent-tasks", "expected the sample of a task", excerpt=line[:80]) from None
 
 
-SILENT_TASKS = ParsedSection("silent-tasks", (Source("silent-tasks", _READ, 8),), parse_silent_tasks, notes_only=True)
+SILENT_TASKS = section_of(
+    Source("silent-tasks", _READ, 8),
+    f"{_FOLDER}/active",
+    lambda text: tuple(map(_task, text.splitlines())),
+    notes_only=True,
+)

@@ -6,9 +6,8 @@ import re
 from collections.abc import Mapping
 
 from parsers.errors import ParseError
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
 _NAME = "guest-instances"
 # A container has no PID file. The inode of the socket on which its monitor process listens serves the same purpose.
@@ -20,11 +19,6 @@ sed -n 's|^[^ ]* [^ ]* [^ ]* 00010000 [^ ]* [^ ]*  *\([0-9]*\) @\(/var/lib/lxc/[
 _LINE = re.compile(r"/(?:run/qemu-server|var/lib/lxc)/([0-9]+)(?:\.pid|/command):(.*)")
 
 
-def parse_guest_instances(answers: Answers) -> Seen[Mapping[int, str]]:
-    """Return the identifiers by VMID. A VM that has crashed may still be listed."""
-    return answers.read(_NAME, "/run/qemu-server/*.pid, /proc/net/unix", _parse)
-
-
 def _parse(text: str) -> Mapping[int, str]:
     instances = {}
     for number, line in enumerate(text.splitlines(), 1):
@@ -34,5 +28,5 @@ def _parse(text: str) -> Mapping[int, str]:
     return instances
 
 
-GUEST_INSTANCES = ParsedSection(_NAME, (Source(_NAME, _READ, 3),), parse_guest_instances)
-"""The process of each running guest, by VMID."""
+GUEST_INSTANCES = section_of(Source(_NAME, _READ, 3), "/run/qemu-server/*.pid, /proc/net/unix", _parse)
+"""The process of each running guest, by VMID. A VM that has crashed may still be listed."""

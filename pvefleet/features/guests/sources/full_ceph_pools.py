@@ -5,9 +5,7 @@ from __future__ import annotations
 import json
 
 from parsers.errors import ParseError
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers
+from pvefleet.facts.single_source import section_of
 from pvefleet.facts.storage import ceph
 
 _SOURCE = next(source for source in ceph.SOURCES if source.name == "ceph-osds")
@@ -25,9 +23,5 @@ def _read(text: str) -> frozenset[str]:
         raise ParseError(_COMMAND, "expected the OSD map", excerpt=text[:80]) from None
 
 
-def _parse(answers: Answers) -> Seen[frozenset[str]]:
-    return answers.read(_SOURCE.name, _COMMAND, _read)
-
-
-FULL_CEPH_POOLS = ParsedSection("ceph-full-pools", (_SOURCE,), _parse, notes_only=True)
+FULL_CEPH_POOLS = section_of(_SOURCE, _COMMAND, _read, name="ceph-full-pools", notes_only=True)
 """The names of the full pools. Only a node with a Ceph monitor reports any."""

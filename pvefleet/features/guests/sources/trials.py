@@ -9,9 +9,8 @@ from enum import StrEnum
 from typing import Any
 
 from parsers.errors import ParseError
-from pvefleet.facts.observation import Seen
 from pvefleet.facts.runs.held_run import FOLDER as _BASE
-from pvefleet.facts.section import ParsedSection, PollAnswers
+from pvefleet.facts.single_source import section_of
 from pvefleet.facts.sources import Source, if_listed
 
 FORMAT = 1
@@ -98,11 +97,6 @@ systemctl is-active {UNIT}.timer || :
 _DAMAGED = (ValueError, LookupError, TypeError, RecursionError, OverflowError)
 
 
-def parse_results(answers: PollAnswers) -> Seen[TrialRecords]:
-    """Return the recorded restore tests. A damaged record counts as no test, and the next test replaces it."""
-    return answers.read(_RESULTS, RECORDS, _records)
-
-
 def _records(text: str) -> TrialRecords:
     results, newer_format = {}, set()
     for line in text.splitlines():
@@ -132,11 +126,6 @@ def _result(test: Mapping[str, Any]) -> TrialResult:
     )
 
 
-def parse_active(answers: PollAnswers) -> Seen[ActiveTrial | None]:
-    """Return the node's restore test. The value is None if there is none."""
-    return answers.read(_ACTIVE, f"{FOLDER}/state.json", _active)
-
-
 def _active(text: str) -> ActiveTrial | None:
     if not text.strip():
         return None
@@ -157,11 +146,9 @@ def _active(text: str) -> ActiveTrial | None:
         raise ParseError(_ACTIVE, "the state of the restore test is damaged", excerpt=line[:80]) from error
 
 
-RESTORE_TESTS = ParsedSection(
-    _RESULTS, (Source(_RESULTS, _READ_RESULTS, 6, needs_pmxcfs=True),), parse_results, notes_only=True
-)
-"""The recorded restore tests of all guests."""
-ACTIVE_RESTORE_TEST = ParsedSection(
-    _ACTIVE, (Source(_ACTIVE, _READ_ACTIVE, 3, quick=True, inline=True),), parse_active, notes_only=True
+RESTORE_TESTS = section_of(Source(_RESULTS, _READ_RESULTS, 6, needs_pmxcfs=True), RECORDS, _records, notes_only=True)
+"""The recorded restore tests of all guests. A damaged record counts as no test, and the next test replaces it."""
+ACTIVE_RESTORE_TEST = section_of(
+    Source(_ACTIVE, _READ_ACTIVE, 3, quick=True, inline=True), f"{FOLDER}/state.json", _active, notes_only=True
 )
 """The node's unfinished restore test. Without one, the source starts no process."""

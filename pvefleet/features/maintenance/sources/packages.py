@@ -6,9 +6,8 @@ from dataclasses import dataclass
 
 from parsers.apt_get_s import PackageChange
 from parsers.errors import ParseError
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
 STATE_DIRECTORY = "/var/lib/pvefleet"
 LISTS_READ = f"{STATE_DIRECTORY}/package-lists"
@@ -76,11 +75,6 @@ set -- /var/lib/apt/lists/*_InRelease
 AGE_SOURCE = Source("package-lists-age", _AGE, 5)
 
 
-def parse_packages(answers: Answers) -> Seen[PackageState]:
-    """Return the state of the node's packages."""
-    return answers.read("packages", "/var/lib/dpkg", _parse)
-
-
 def _parse(text: str) -> PackageState:
     by_label: dict[str, list[str]] = {"lists": [], "upgraded": [], "half": [], "kept": []}
     for line in text.splitlines():
@@ -95,10 +89,6 @@ def _parse(text: str) -> PackageState:
     return PackageState(numbers[0], numbers[1], tuple(by_label["half"]), tuple(sorted(by_label["kept"])))
 
 
-def _parse_changes(answers: Answers) -> Seen[UpgradeRecord]:
-    return answers.read("package-changes", "dpkg-query -l", _upgrade_record)
-
-
 def _upgrade_record(text: str) -> UpgradeRecord:
     if not text:
         return UpgradeRecord()
@@ -111,10 +101,6 @@ def _upgrade_record(text: str) -> UpgradeRecord:
     return UpgradeRecord(int(number), tuple(PackageChange(name, old.get(name), new.get(name)) for name in names))
 
 
-def _parse_age(answers: Answers) -> Seen[int | None]:
-    return answers.read("package-lists-age", "/var/lib/apt/lists", _oldest_age)
-
-
 def _oldest_age(text: str) -> int | None:
     times = text.split()
     if len(times) == 1 or not all(time.isdecimal() for time in times):
@@ -122,9 +108,9 @@ def _oldest_age(text: str) -> int | None:
     return max(0, int(times[0]) - min(map(int, times[1:]))) if times else None
 
 
-PACKAGES = ParsedSection("packages", SOURCES, parse_packages)
+PACKAGES = section_of(SOURCES[0], "/var/lib/dpkg", _parse)
 """The state of the node's packages: upgrades by pvefleet, half-installed packages and kept configuration files."""
-PACKAGE_CHANGES = ParsedSection("package-changes", (CHANGES_SOURCE,), _parse_changes)
+PACKAGE_CHANGES = section_of(CHANGES_SOURCE, "dpkg-query -l", _upgrade_record)
 """How the installed packages differ from those before pvefleet's last upgrade."""
-LISTS_AGE = ParsedSection("package-lists-age", (AGE_SOURCE,), _parse_age)
+LISTS_AGE = section_of(AGE_SOURCE, "/var/lib/apt/lists", _oldest_age)
 """Seconds since apt last verified its oldest package list; None if there are no lists."""

@@ -8,10 +8,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from pvefleet.core.node_runtime.programs import python_program
-from pvefleet.facts.observation import Seen
 from pvefleet.facts.pve.pmxcfs import DATABASE_PATH
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source, from_json
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source, from_json
 
 _PROGRAM = python_program("pvefleet.features.recovery.sources.database_check_program", "print_node_report()")
 
@@ -126,15 +125,11 @@ def _check(data: Any) -> DatabaseCheck:
     return DatabaseCheck(copy_from(data["copy"]), int(data["wal_bytes"]), backups, dict(data["repairs"]))
 
 
-def _parse(answers: Answers) -> Seen[DatabaseCheck]:
-    return answers.read("database-check", DATABASE_PATH, lambda text: from_json("database-check", text, _check))
-
-
 # The temporary copy has secrets. The facts script removes this directory even if the program is killed.
 _CHECK = f"""\
 export TMPDIR="${{_answers}}database"
 mkdir "$TMPDIR" && python3 -I -S -c {shlex.quote(_PROGRAM)}
 """
 _SOURCE = Source("database-check", _CHECK, 30)
-DATABASE_CHECK = ParsedSection("database-check", (_SOURCE,), _parse)
+DATABASE_CHECK = section_of(_SOURCE, DATABASE_PATH, lambda text: from_json("database-check", text, _check))
 """The defects of the node's config.db, which is checked on a temporary copy together with its write-ahead log."""

@@ -11,6 +11,7 @@ from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.facts.guests.held import RECORD
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
+from pvefleet.facts.single_source import section_of
 from pvefleet.facts.sources import Answers, Source, from_json
 from pvefleet.features.guests.sources.rebuild import ORIGIN, ORIGIN_SOURCE
 
@@ -100,9 +101,7 @@ RESTORE_STATE = ParsedSection(
     "restore-state", (Source("restore-state", _STATE, 3, quick=True), ORIGIN_SOURCE), _parse_state
 )
 """The progress of ``node.restore`` on the node."""
-HELD_VOLUMES = ParsedSection(
-    "held-volumes",
-    (Source("held-volumes", _VOLUMES, _LIST_SECONDS + 20, needs_pmxcfs=True),),
-    lambda answers: answers.read("held-volumes", "pvesm list", _volumes),
+HELD_VOLUMES = section_of(
+    Source("held-volumes", _VOLUMES, _LIST_SECONDS + 20, needs_pmxcfs=True), "pvesm list", _volumes
 )
 """The volumes on the storages that the node's guests use. It is empty unless a guest of the cluster is held."""

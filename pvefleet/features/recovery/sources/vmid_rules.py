@@ -6,8 +6,7 @@ import re
 from dataclasses import dataclass
 
 from pvefleet.facts.guests.configs import EXIT_IF_MISSING
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection, PollAnswers
+from pvefleet.facts.single_source import section_of
 from pvefleet.facts.sources import Source, read_once
 
 _LOWER, _UPPER = 100, 1_000_000
@@ -22,7 +21,6 @@ there . virtual-guest
 there virtual-guest used-guest-ids
 {read_once("virtual-guest/used-guest-ids")}
 """
-_SOURCE = Source("vmid-rules", _READ, 3, needs_pmxcfs=True, quick=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,11 +51,6 @@ class VmidRules:
         return vmid
 
 
-def parse_vmid_rules(answers: PollAnswers) -> Seen[VmidRules]:
-    """Return the rules in a node's copy of /etc/pve."""
-    return answers.read(_SOURCE.name, "datacenter.cfg", _parse)
-
-
 def _parse(text: str) -> VmidRules:
     first, *lines = text.splitlines() or [""]
     option = tuple(filter(None, first.removeprefix("next-id:").strip().split(",")))
@@ -71,4 +64,4 @@ def _parse(text: str) -> VmidRules:
     return VmidRules(option, allowed, tuple(range(*pair) for pair in bounds))
 
 
-VMID_RULES = ParsedSection("vmid-rules", (_SOURCE,), parse_vmid_rules)
+VMID_RULES = section_of(Source("vmid-rules", _READ, 3, needs_pmxcfs=True, quick=True), "datacenter.cfg", _parse)

@@ -11,10 +11,9 @@ from dataclasses import dataclass
 
 from parsers import zfs_list
 from parsers.errors import ParseError
-from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import exec_unless_stuck
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Source
 from pvefleet.facts.storage.zfs import ABSENT
 
 
@@ -71,11 +70,6 @@ printf '%s\\n' "$list" | awk -F '\\t' '$3 ~ /^[1-9]/ {{print $1}}' | tr '\\n' '\
 """
 
 
-def parse_references(answers: Answers) -> Seen[ZfsReferences]:
-    """Return the holds, clones and bookmarks of a node's guest volumes."""
-    return answers.read(_NAME, "zfs list -t snapshot,bookmark", _parse, absent=ABSENT)
-
-
 def _parse(text: str) -> ZfsReferences:
     listing, header, holds = text.partition(f"\n{_HOLDS_HEADER}\n")
     if not header:
@@ -111,5 +105,9 @@ def _permanent_tags(text: str) -> Mapping[str, list[str]]:
     return tags
 
 
-ZFS_REFERENCES = ParsedSection(_NAME, (Source(_NAME, _READ, _SECONDS),), parse_references)
+ZFS_REFERENCES = ParsedSection(
+    _NAME,
+    (Source(_NAME, _READ, _SECONDS),),
+    lambda answers: answers.read(_NAME, "zfs list -t snapshot,bookmark", _parse, absent=ABSENT),
+)
 """The holds, clones and bookmarks of guest volumes."""

@@ -8,9 +8,8 @@ from dataclasses import dataclass
 
 from parsers.errors import ParseError
 from pvefleet.facts.guests.configs import EXIT_IF_MISSING
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
 EXPORTED_KEYS = "/var/lib/pvefleet/exported-keys"
 """Has a line ``DIGEST STORAGE`` for each exported key. It is outside /etc/pve, because a backup needs no quorum."""
@@ -42,11 +41,6 @@ _CURRENT = re.compile(r"\\?([0-9a-f]{64})  (.+)\.enc")
 _EXPORTED = re.compile(r"exported ([0-9a-f]{64}) (\S+)")
 
 
-def parse_keys(answers: Answers) -> Seen[BackupKeys]:
-    """Return the keys in a node's copy of /etc/pve, and the node's record of exported keys."""
-    return answers.read(_KEYS.name, "/etc/pve/priv/storage", _keys)
-
-
 def _keys(text: str) -> BackupKeys:
     current, exported = {}, {}
     for line in text.splitlines():
@@ -59,4 +53,4 @@ def _keys(text: str) -> BackupKeys:
     return BackupKeys(current, exported)
 
 
-BACKUP_KEYS = ParsedSection("backup-keys", (_KEYS,), parse_keys, notes_only=True)
+BACKUP_KEYS = section_of(_KEYS, "/etc/pve/priv/storage", _keys, notes_only=True)

@@ -6,9 +6,8 @@ import re
 
 from parsers.errors import ParseError
 from pvefleet.facts.host.usage import Usage
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
 _MEMORY = """\
 while read -r key amount _; do
@@ -18,11 +17,6 @@ done </proc/meminfo
 """
 
 
-def parse_memory(answers: Answers) -> Seen[Usage]:
-    """Return the memory usage. As in the web interface, the ZFS cache counts as used."""
-    return answers.read("memory-usage", "/proc/meminfo", _memory)
-
-
 def _memory(text: str) -> Usage:
     match = re.fullmatch(r"MemTotal: (\d{1,20})\nMemAvailable: (\d{1,20})\n", text)
     if match is None:
@@ -30,7 +24,7 @@ def _memory(text: str) -> Usage:
     return Usage(int(match[1]) * 1024, (int(match[1]) - int(match[2])) * 1024)
 
 
-MEMORY_USAGE = ParsedSection(
-    "memory-usage", (Source("memory-usage", _MEMORY, 2, quick=True, inline=True),), parse_memory, notes_only=True
+MEMORY_USAGE = section_of(
+    Source("memory-usage", _MEMORY, 2, quick=True, inline=True), "/proc/meminfo", _memory, notes_only=True
 )
-"""The used memory."""
+"""The used memory. As in the web interface, the ZFS cache counts as used."""

@@ -2,20 +2,14 @@
 
 from __future__ import annotations
 
-from pvefleet.facts.observation import Seen
 from pvefleet.facts.pve.ssh_journal import REASON
-from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import Source
 
-_NAME = "ssh-journal"
 _READ = f"""\
 lines=$(journalctl -q --no-pager -b -u ssh --since=-1min -n 200 -o cat) || exit
 printf '%s\\n' "$lines" | grep -aoE '^{REASON}' | tail -n 20
 """
 
 
-def _parse(answers: Answers) -> Seen[list[str]]:
-    return answers.read(_NAME, "the journal of sshd", str.splitlines)
-
-
-SSH_JOURNAL = ParsedSection(_NAME, (Source(_NAME, _READ, 4),), _parse, notes_only=True)
+SSH_JOURNAL = section_of(Source("ssh-journal", _READ, 4), "the journal of sshd", str.splitlines, notes_only=True)

@@ -10,7 +10,7 @@ import pytest
 
 from pvefleet.core.finding import Finding
 from pvefleet.facts.host.health import HEALTH
-from pvefleet.facts.host.services import UNIT_JOURNALS, JournalEntry, parse_unit_journals
+from pvefleet.facts.host.services import UNIT_JOURNALS, JournalEntry
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 from pvefleet.features.status.check import check_report
 from pvefleet.features.status.reports import nodes_report, status_report
@@ -173,4 +173,4 @@ def test_service_sources_read_only_the_journals_of_stopped_units(tmp_path: Path)
     answers = local_sources.run_sources(*(replace(s, shell=moved(s.shell), seconds=60) for s in UNIT_JOURNALS.sources))
 
     stopped = ("pvestatd", "ceph-osd@2")
-    assert parse_unit_journals(answers).value == {unit: (JournalEntry(1.5, "systemd", unit),) for unit in stopped}
+    assert UNIT_JOURNALS.parse(answers).value == {unit: (JournalEntry(1.5, "systemd", unit),) for unit in stopped}

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.features.diagnosis.sources.silent_tasks import SILENT_TASKS, parse_silent_tasks
+from pvefleet.features.diagnosis.sources.silent_tasks import SILENT_TASKS
 from tests.support import local_sources
 from tests.support.fixes import fix_problem
 from tests.support.kernel_faults import UPID, add_silent_task, busy_host, kernel_findings
@@ -60,7 +60,7 @@ def test_only_live_tasks_with_a_silent_log_are_sampled_with_their_children(
         replace(source, shell=source.shell.replace("/var/log/pve/tasks", str(tmp_path)), seconds=50)
     )
 
-    backup, *others = parse_silent_tasks(answers).value or ()
+    backup, *others = SILENT_TASKS.parse(answers).value or ()
     assert (backup.upid.type, backup.vmid, backup.last_line, backup.is_working) == (
         "vzdump",
         101,

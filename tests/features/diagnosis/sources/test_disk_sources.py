@@ -10,11 +10,11 @@ import pytest
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.probes import exec_unless_stuck, split_probes, with_probes
 from pvefleet.facts.sources import Answer, Answers, Source
-from pvefleet.facts.storage.device_mapper import MappedDevices, RaidArray, ThinPool, parse_mapped_devices
-from pvefleet.features.diagnosis.sources.disks import DISKS, Disk, parse_disks
-from pvefleet.features.diagnosis.sources.iscsi_sessions import parse_iscsi_sessions
+from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES, MappedDevices, RaidArray, ThinPool
+from pvefleet.features.diagnosis.sources.disks import DISKS, Disk
+from pvefleet.features.diagnosis.sources.iscsi_sessions import ISCSI_SESSIONS
 from pvefleet.features.diagnosis.sources.pool_health import POOL_ERRORS, POOL_STATES, parse_pool_states
-from pvefleet.features.diagnosis.sources.raid_arrays import parse_arrays
+from pvefleet.features.diagnosis.sources.raid_arrays import RAID_ARRAYS
 from tests.support.disk_faults import ata_smart_output, mirror_status
 from tests.support.fake_host import FakeHost
 from tests.support.waiting import HANG_TIMEOUT_SECONDS, wait_until
@@ -75,7 +75,7 @@ def test_smartctl_runs_only_for_physical_disks_and_cannot_wake_them(host: FakeHo
     add_disk(host, "zd0", "virtual", "ATA")
     host.program("smartctl", f"echo '{ata_smart_output()}'")
 
-    disks = parse_disks(host.run(*DISKS.sources)).value or ()
+    disks = DISKS.parse(host.run(*DISKS.sources)).value or ()
 
     queried = (("nvme", "nvme0n1"), ("sat -i -l selftest", "sda"), ("scsi", "sdb"))
     assert host.calls == [f"smartctl -j -H -A -n standby -d {type_} {host.root}/dev/{name}" for type_, name in queried]
@@ -86,14 +86,14 @@ def test_smartctl_runs_only_for_physical_disks_and_cannot_wake_them(host: FakeHo
 def test_disks_are_not_queried_without_smartctl(host: FakeHost) -> None:
     add_disk(host, "sda", "ata1/host0", "ATA")
 
-    assert parse_disks(host.run(*DISKS.sources)).value == (Disk("sda", ("running",), None, "no-smartctl"),)
+    assert DISKS.parse(host.run(*DISKS.sources)).value == (Disk("sda", ("running",), None, "no-smartctl"),)
 
 
 def test_the_disks_of_a_containers_host_are_not_queried(host: FakeHost) -> None:
     add_disk(host, "sda", "ata1/host0", "ATA")
     (host.root / "dev/sda").unlink()
 
-    assert parse_disks(host.run(*DISKS.sources)).value == (Disk("sda", ("running",), None),)
+    assert DISKS.parse(host.run(*DISKS.sources)).value == (Disk("sda", ("running",), None),)
 
 
 @pytest.mark.parametrize("states", [("dead",), ("live", "deleting (no IO)"), ()], ids=str)
@@ -106,7 +106,7 @@ def test_a_multipath_nvme_namespace_has_the_states_of_its_controllers(host: Fake
         host.write(f"{device}/nvme{number}/state", f"{state}\n")
         host.write(f"{device}/nvme{number}/transport", "tcp\n")
 
-    assert parse_disks(host.run(*DISKS.sources)).value == (Disk("nvme0n1", states or ("removed",), None),)
+    assert DISKS.parse(host.run(*DISKS.sources)).value == (Disk("nvme0n1", states or ("removed",), None),)
 
 
 @pytest.mark.clocked
@@ -122,7 +122,7 @@ def test_smartctl_does_not_query_an_idle_hard_disk_again_until_it_has_io(host: F
     ):
         host.write("/sys/block/sda/stat", f"     {reads}     0    8\n")
         host.program("smartctl", f"echo '{output}'")
-        (disk,) = parse_disks(host.run(*DISKS.sources)).value or ()
+        (disk,) = DISKS.parse(host.run(*DISKS.sources)).value or ()
         polls.append((len(host.calls), disk.smart and disk.smart.value and disk.smart.value.pending_sectors))
 
     assert polls == [(1, 0), (2, 8), (2, 8), (3, 0)]
@@ -171,9 +171,9 @@ def test_mdstat_thin_pool_and_iscsi_output_of_a_real_kernel_is_parsed() -> None:
     }
     answers = Answers({name: Answer(0, text.encode(), b"") for name, text in captured.items()}, 0, 0)
 
-    assert parse_arrays(answers).value == (RaidArray("md0", "raid1", ("loop0", "loop1"), ("loop1",), 2, 1, ""),)
+    assert RAID_ARRAYS.parse(answers).value == (RaidArray("md0", "raid1", ("loop0", "loop1"), ("loop1",), 2, 1, ""),)
     pool = ThinPool("vm-data", "data", "out_of_data_space", 1.0, 114 / 1024)
-    assert parse_mapped_devices(answers).value == MappedDevices((pool,), ())
-    assert [(session.state, session.disks) for session in parse_iscsi_sessions(answers).value or ()] == [
+    assert MAPPED_DEVICES.parse(answers).value == MappedDevices((pool,), ())
+    assert [(session.state, session.disks) for session in ISCSI_SESSIONS.parse(answers).value or ()] == [
         ("FREE", ("sde",))
     ]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.features.maintenance.sources.packages import SOURCES, PackageState, parse_packages
+from pvefleet.features.maintenance.sources.packages import PACKAGES, SOURCES, PackageState
 from tests.support.local_sources import run_sources
 
 pytestmark = pytest.mark.clocked
@@ -28,7 +28,7 @@ def read_package_state(node: Path) -> PackageState:
     (node / "bin/dpkg-query").write_text(f"#!/bin/sh\ncat {node}/dpkg-query\n")
     (node / "bin/dpkg-query").chmod(0o755)
     shell = f"PATH={node}/bin:$PATH\n{shell}"
-    found = parse_packages(run_sources(replace(SOURCES[0], shell=shell))).value
+    found = PACKAGES.parse(run_sources(replace(SOURCES[0], shell=shell))).value
     assert found is not None
     return found
 

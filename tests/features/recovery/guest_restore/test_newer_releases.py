@@ -12,7 +12,7 @@ import pytest
 from pvefleet.engine import planning
 from pvefleet.features.recovery.guest_restore.trial_config import is_placeholder
 from pvefleet.features.recovery.guest_restore.volume_listing import LIST_VOLUMES
-from pvefleet.features.recovery.sources.vmid_rules import VMID_RULES, parse_vmid_rules
+from pvefleet.features.recovery.sources.vmid_rules import VMID_RULES
 from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.world import World
 from tests.support.local_sources import run_sources
@@ -123,7 +123,7 @@ def test_vmid_rules_read_from_etc_pve_determine_the_next_unused_vmid(
         (tmp_path / name).write_text(text)
     (source,) = VMID_RULES.sources
 
-    rules = parse_vmid_rules(run_sources(replace(source, shell=source.shell.replace("/etc/pve", str(tmp_path))))).value
+    rules = VMID_RULES.parse(run_sources(replace(source, shell=source.shell.replace("/etc/pve", str(tmp_path))))).value
 
     assert rules.next_unused(100) == next_unused
 
