@@ -8,7 +8,7 @@ The engine and the reports turn that error into "unknown". Code that can do with
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, fields, is_dataclass, replace
+from dataclasses import dataclass, field, fields, is_dataclass, replace
 from enum import StrEnum
 from typing import Any, Generic, TypeVar
 
@@ -40,10 +40,14 @@ class ProblemKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """Why a source has no value: the kind of problem, and a one-line message from the node or the parser."""
+    """Why a source has no value: the kind of problem, and a one-line message from the node or the parser.
+
+    *was_polled* is False if the command did not request the source, or if the node did not respond at all.
+    """
 
     kind: ProblemKind
     message: str
+    was_polled: bool = field(default=True, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +102,16 @@ class Seen(Generic[T]):
         """The kind of problem, or None if a value was read."""
         return self.problem.kind if self.problem else None
 
+    @property
+    def was_polled(self) -> bool:
+        """Whether the command has requested the source and the node has responded, even if with an error."""
+        return self.problem is None or self.problem.was_polled
+
+
+def polled(*observations: Seen[Any]) -> list[Seen[Any]]:
+    """Return those of *observations* that were polled. A report names only their problems."""
+    return [seen for seen in observations if seen.was_polled]
+
 
 class Unread(UnknownResult):
     """Code has asked for the value of the observation *seen*, which has none. The result of that code is unknown."""
@@ -138,8 +152,8 @@ def observations_in(record: object) -> Iterator[Seen[Any]]:
         for part in record.parts():
             yield from observations_in(part)
     elif is_dataclass(record):
-        for field in fields(record):
-            yield from observations_in(getattr(record, field.name))
+        for attribute in fields(record):
+            yield from observations_in(getattr(record, attribute.name))
 
 
 def observations_at(record: object, paths: Iterable[str]) -> Iterator[Seen[Any]]:

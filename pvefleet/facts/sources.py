@@ -347,7 +347,7 @@ class Answers:
         """
         answer = self.by_name.get(name)
         if answer is None:
-            return Seen(source, problem=Problem(ProblemKind.NOT_READ, self.missing))
+            return Seen(source, problem=Problem(ProblemKind.NOT_READ, self.missing, was_polled=bool(self.by_name)))
         if answer.skipped:
             return Seen(source, problem=Problem(ProblemKind.SKIPPED, "/etc/pve is unavailable"))
         if answer.timed_out:

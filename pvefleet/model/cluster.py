@@ -5,18 +5,23 @@ Each answer is computed when it is first asked for, and its module is imported o
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import fields, replace
-from datetime import UTC, tzinfo
+from datetime import UTC, datetime, tzinfo
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
+from pvefleet.core.fingerprint import is_in_another_cluster, read_fingerprint
+from pvefleet.facts.agent.black_box import LastSeen
 from pvefleet.facts.cluster import RawFacts, assemble
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM, DeviceMapping
+from pvefleet.facts.host.health import HEALTH
+from pvefleet.facts.host.machine import Machine
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.pve.ha import HA, HA_RECOVERIES, HaFailover
+from pvefleet.facts.runs.held_run import HeldRun
 from pvefleet.facts.section import ParsedSection
 from pvefleet.model import membership as members
 from pvefleet.model.authority import nodes_by_authority
@@ -30,10 +35,14 @@ from pvefleet.model.nodes.standing import Standing, node_standing
 if TYPE_CHECKING:
     from parsers.ha_resources_cfg import HaResource
     from parsers.storage_cfg import Storage
+    from parsers.task_index import Task
     from pvefleet.facts.quorum.corosync import ConfFile
     from pvefleet.model.guests.guest import Guest, GuestInventory
     from pvefleet.model.ha.state import HaModel
     from pvefleet.model.replicas.jobs import ReplicationView
+
+
+T = TypeVar("T")
 
 
 class Cluster(ClusterFacts):
@@ -50,9 +59,31 @@ class Cluster(ClusterFacts):
         """The cluster's name in hosts.toml; empty if a node polls only itself."""
         return self.cluster
 
+    @property
+    def subject(self) -> str:
+        """The subject of a finding about the whole cluster."""
+        return self.name or self.here or "cluster"
+
+    @property
+    def polled_at(self) -> int:
+        """The time of the poll by the local clock, in seconds since the epoch."""
+        return int(datetime.fromisoformat(self.taken_at).timestamp())
+
     def has(self, section: ParsedSection[Any]) -> bool:
         """Check that *section* was requested, and that at least one node has responded."""
         return any(node.has(section) for node in self.nodes)
+
+    def was_polled(self, question: Callable[[ClusterNode], Seen[Any]]) -> bool:
+        """Check that the command has put *question* to the nodes, and that at least one node has responded."""
+        return any(question(node).was_polled for node in self.responding_nodes)
+
+    def answers(self, question: Callable[[ClusterNode], Seen[T]]) -> dict[str, T]:
+        """Return the answer to *question* of each node that has one, by node name."""
+        return {node.name: seen.value for node in self.responding_nodes if (seen := question(node)).is_read}
+
+    def first_answer(self, source: str, question: Callable[[ClusterNode], Seen[T]]) -> Seen[T]:
+        """Return the first answer to a *question* about /etc/pve: that of a quorate node, or else of any node."""
+        return Seen.first_read(source, map(question, (*self.quorate_nodes, *self.responding_nodes)))
 
     # The nodes and their membership
 
@@ -89,6 +120,10 @@ class Cluster(ClusterFacts):
         """The responding nodes of the quorate partition."""
         return cast("tuple[ClusterNode, ...]", members.quorate_nodes(self))
 
+    def is_quorate_member(self, name: str) -> bool:
+        """Check that the node is one of the :attr:`quorate_nodes`."""
+        return any(node.name == name for node in self.quorate_nodes)
+
     @cached_property
     def deciding_nodes(self) -> tuple[ClusterNode, ...]:
         """The nodes on which a change can rest: the quorate nodes, or the only node if it is standalone."""
@@ -109,9 +144,45 @@ class Cluster(ClusterFacts):
         """The responding hosts that are outside the cluster, each with its relation to it."""
         return hosts_outside_cluster(self)
 
+    @property
+    def inside_nodes(self) -> list[ClusterNode]:
+        """All nodes except the hosts outside the cluster, where a VMID denotes another guest."""
+        outside = self.outside_hosts if self.membership.peers else {}
+        return [node for node in self.nodes if node.name not in outside]
+
     def standing_of(self, node: str) -> Standing:
         """Return the relation of *node* to the cluster."""
         return node_standing(self, node)
+
+    @property
+    def machines(self) -> dict[str, Machine]:
+        """The hostname, boot and clock of each node on which they were read."""
+        return self.answers(lambda node: node.machine)
+
+    @property
+    def corosync_versions(self) -> dict[str, str]:
+        """The corosync version of each node on which it was read."""
+        return self.answers(lambda node: node[HEALTH].corosync_version)
+
+    @property
+    def authkeys(self) -> dict[str, str]:
+        """The SHA-256 of corosync's key on each node on which it was read."""
+        return self.answers(lambda node: node[HEALTH].authkey)
+
+    @property
+    def leases(self) -> dict[str, HeldRun]:
+        """The run that holds the lease on each node that is known to have one."""
+        return {name: lease for name, lease in self.answers(lambda node: node.lease).items() if lease}
+
+    def black_box_summaries(self, of: ClusterNode) -> list[tuple[str, LastSeen]]:
+        """Return what the agents have recorded about a node in this cluster, each with the node that keeps it."""
+        return [
+            (holder, summary)
+            for holder, summaries in self.answers(lambda node: node.black_box).items()
+            for summary in summaries
+            if summary.node == of.pve_name
+            and not is_in_another_cluster(read_fingerprint(summary.fingerprint), self.fingerprint)
+        ]
 
     # The guests
 
@@ -144,6 +215,28 @@ class Cluster(ClusterFacts):
         """Return a guest's owner for a change, on which the quorate nodes must agree; empty if it does not exist."""
         return ownership.confirmed_owner(self, vmid)
 
+    @cached_property
+    def running_vmids(self) -> frozenset[int]:
+        """The guests that are known to be running on any node."""
+        processes = self.answers(lambda node: node.guest_processes).values()
+        return frozenset(vmid for found in processes for vmid in found.running)
+
+    @cached_property
+    def nodes_with_process(self) -> Mapping[int, Sequence[str]]:
+        """The nodes on which each guest is known to have a process, by VMID."""
+        nodes: dict[int, list[str]] = {}
+        for name, processes in self.answers(lambda node: node.guest_processes).items():
+            for vmid in processes.with_process:
+                nodes.setdefault(vmid, []).append(name)
+        return nodes
+
+    @cached_property
+    def last_migrations(self) -> Mapping[str, Task]:
+        """The last successful migration that a task history shows for each guest, by its VMID as text."""
+        histories = self.answers(lambda node: node.task_history).values()
+        tasks = (task for history in histories for task in history.tasks if task.upid.type in ("qmigrate", "vzmigrate"))
+        return {task.upid.id: task for task in sorted(tasks, key=lambda task: task.upid.starttime) if task.succeeded}
+
     def is_running(self, vmid: int, *, on: str) -> Maybe:
         """Return whether the guest has been started on a node."""
         processes = self.node(on).guest_processes.or_none
@@ -169,8 +262,19 @@ class Cluster(ClusterFacts):
     @cached_property
     def ha_resources(self) -> Seen[tuple[HaResource, ...]]:
         """The HA resources of the :attr:`deciding_nodes`. Unlike :attr:`ha`, they are read with the guests."""
-        lists = (node[GUEST_CONFIGS].ha for node in self.deciding_nodes if node.has(GUEST_CONFIGS))
-        return Seen.first_read("the HA resources", lists)
+        return Seen.first_read("the HA resources", (node.ha_resources for node in self.deciding_nodes))
+
+    @property
+    def ha_failovers(self) -> dict[str, tuple[HaFailover, ...]]:
+        """The latest recoveries in each CRM journal that was read, by node. Any node may have been the master."""
+        return self.answers(lambda node: node[HA].failovers or Seen.derived("the journal of the CRM", None))
+
+    @cached_property
+    def last_ha_recoveries(self) -> Mapping[str, HaFailover]:
+        """The newest recovery of each HA resource that a journal of the last 30 days shows."""
+        journals = self.answers(lambda node: node[HA_RECOVERIES]).values()
+        recoveries = sorted((entry for journal in journals for entry in journal), key=lambda entry: entry.at)
+        return {recovery.sid: recovery for recovery in recoveries}
 
     @cached_property
     def replication(self) -> ReplicationView:
@@ -183,6 +287,11 @@ class Cluster(ClusterFacts):
     def storages(self) -> Seen[Mapping[str, Storage]]:
         """The storages of storage.cfg, by ID."""
         return self.replication.storages
+
+    def storages_on(self, node: ClusterNode) -> list[Storage]:
+        """Return the storages that are known to be configured for *node*. Guests keep using a disabled storage."""
+        storages = self.storages.or_else({}).values()
+        return [storage for storage in storages if not storage.nodes or node.pve_name in storage.nodes]
 
     @cached_property
     def storages_for_change(self) -> Seen[Mapping[str, Storage]]:
@@ -199,8 +308,7 @@ class Cluster(ClusterFacts):
     @cached_property
     def time_zone(self) -> tzinfo:
         """The time zone of the first node that reports one, or else UTC."""
-        zones = (node[REPLICATION].zone for node in self.responding_nodes if node.has(REPLICATION))
-        return next((zone.value.zone for zone in zones if zone.is_read), UTC)
+        return next((found.zone for found in self.answers(lambda node: node[REPLICATION].zone).values()), UTC)
 
 
 def reconcile(raw_facts: RawFacts) -> Cluster:

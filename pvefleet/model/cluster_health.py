@@ -152,11 +152,7 @@ def has_cluster_authkey(facts: ClusterFacts, *, node: str) -> Verdict:
     A running corosync keeps its key in memory, so a lost or replaced file has no effect until the next start. The
     check also passes if no node has a key: the cluster then runs without one.
     """
-    keys = {
-        node_facts.name: node_facts[COROSYNC_START].authkey
-        for node_facts in facts.nodes
-        if node_facts.has(COROSYNC_START)
-    }
+    keys = {member.name: member[COROSYNC_START].authkey for member in facts.nodes if member.has(COROSYNC_START)}
     own_key = keys.get(node)
     if own_key is None or (own_key.problem and own_key.kind is not ProblemKind.ABSENT):
         return unmet(f"/etc/corosync/authkey on {node} could not be read")

@@ -2,33 +2,28 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Self
 
-from pvefleet.facts.cluster_facts import NodeFacts
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.guests.room import ROOM
-from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG, JobsFile, ReplicationFacts
+from pvefleet.facts.host.services import UNIT_JOURNALS, JournalEntry
+from pvefleet.facts.observation import ProblemKind, Seen, polled
+from pvefleet.facts.pve.ha import HA, FailingMigration, HaFiles, Watchdog
+from pvefleet.facts.runs.detached import TASKS, DetachedTask
+from pvefleet.facts.runs.held_run import RUNS, HeldRun
+from pvefleet.model.nodes.node_guests import NodeGuests
+from pvefleet.model.nodes.node_host import NodeHost
+from pvefleet.model.nodes.node_membership import NodeMembership
+from pvefleet.model.nodes.node_storage import NodeStorage
 from pvefleet.model.services import ServiceState, service_state
 
 if TYPE_CHECKING:
-    from parsers.guest_conf import GuestConf
-    from parsers.pmxcfs_vmlist import VmListEntry
-    from parsers.pvesm_status import StorageStatus
-    from parsers.task_index import Task
-    from pvefleet.facts.guests.listing import GuestProcesses, LocalGuests
-    from pvefleet.facts.guests.pending_imports import PendingImport
-    from pvefleet.facts.guests.replication import JobsFile
-    from pvefleet.facts.guests.room import HostResources
-    from pvefleet.facts.pve.ha import Watchdog
-    from pvefleet.facts.storage.zfs import Dataset
+    from parsers.replication_state import ReplicationState
+    from parsers.storage_cfg import Storage
 
 
-class ClusterNode(NodeFacts):
+class ClusterNode(NodeGuests, NodeHost, NodeMembership, NodeStorage):
     """A node, and what only that node can say. What concerns the whole cluster is in :class:`Cluster`."""
 
     __slots__ = ()
@@ -37,48 +32,68 @@ class ClusterNode(NodeFacts):
         """Return the state of the service *unit*."""
         return service_state(self, unit)
 
-    @property
-    def guest_processes(self) -> Seen[GuestProcesses]:
-        """The guests that have a process here, whichever node owns them."""
-        return self[GUESTS].processes
+    def journal_of(self, unit: str) -> Seen[tuple[JournalEntry, ...]]:
+        """Return the last log entries of a service that has failed or stopped; none for any other service."""
+        return self[UNIT_JOURNALS].map(lambda journals: journals.get(unit, ()))
 
     @property
-    def local_guests(self) -> Seen[LocalGuests]:
-        """The guests that the node considers its own, with their states and locks."""
-        return self[GUESTS].listed
+    def lease(self) -> Seen[HeldRun | None]:
+        """The run that holds the lease on this node."""
+        return self[RUNS]
 
     @property
-    def pending_imports(self) -> Seen[tuple[PendingImport, ...]] | None:
-        """The processes that receive a volume. None in a recording without them."""
-        return self[GUESTS].imports
-
-    @property
-    def running_tasks(self) -> Seen[tuple[Task, ...]]:
-        """The tasks of Proxmox VE that run here."""
-        return self[GUEST_CONFIGS].tasks
-
-    @property
-    def known_guests(self) -> Seen[tuple[VmListEntry, ...]]:
-        """Every guest in the node's copy of /etc/pve. The owner has its name in the cluster."""
-        return self.guests_owned.map(lambda listed: listed.guests)
-
-    @property
-    def own_vmids(self) -> Seen[frozenset[int]]:
-        """The guests that the node's copy of /etc/pve assigns to the node itself."""
-        return self.known_guests.map(
-            lambda guests: frozenset(guest.vmid for guest in guests if guest.node == self.pve_name)
-        )
-
-    @property
-    def own_configs(self) -> Seen[dict[int, GuestConf | None]]:
-        """The configurations in the node's own directory, by VMID. None stands for one that could not be parsed."""
-        files = self[GUEST_CONFIGS].files
-        return files.map(lambda read: {file.vmid: file.conf for file in read.files if file.node == self.pve_name})
+    def detached_tasks(self) -> Seen[tuple[DetachedTask, ...]]:
+        """The tasks that pvefleet has started here in the background."""
+        return self[TASKS]
 
     @property
     def replication_jobs(self) -> Seen[JobsFile]:
         """The jobs in the node's copy of /etc/pve. The nodes have their names in the cluster."""
-        return self[REPLICATION].jobs
+        return self._replication.jobs
+
+    @property
+    def defined_storages(self) -> Seen[tuple[Storage, ...]]:
+        """The storages in the node's copy of /etc/pve."""
+        return self._replication.storages
+
+    @property
+    def replication_states(self) -> Seen[tuple[ReplicationState, ...]]:
+        """The state of the replication jobs that the node runs."""
+        return self[REPLICATION].states
+
+    @property
+    def ha_files(self) -> Seen[HaFiles]:
+        """The node's copy of the HA configuration and status. The nodes have their names in the cluster."""
+        return self[HA].files
+
+    def with_ha_files(self, files: HaFiles) -> Self:
+        """Return a copy with other :attr:`ha_files`, for a forecast."""
+        return self.with_value(HA, replace(self[HA], files=self.ha_files.with_value(files)))
+
+    @property
+    def failing_migrations(self) -> tuple[FailingMigration, ...]:
+        """The guests whose migration from this node is known to fail again and again."""
+        return self[HA].failing_migrations
+
+    @property
+    def ha_readings(self) -> list[Seen[Any]]:
+        """What a report on HA needs from each node."""
+        ha = self[HA]
+        migrations = () if ha.moving.kind is ProblemKind.ABSENT else (ha.moving,)
+        return polled(ha.files, ha.watchdog, ha.units, *migrations)
+
+    @property
+    def replication_readings(self) -> list[Seen[Any]]:
+        """What a report on replication needs. A node without ZFS has no replicas, and older recordings lack them."""
+        read = self[REPLICATION]
+        pools = (
+            seen for seen in (read.held, read.disks) if seen.kind not in (ProblemKind.ABSENT, ProblemKind.NOT_READ)
+        )
+        return polled(read.jobs, read.states, read.zone, read.running, read.logs, read.storages, *pools)
+
+    @property
+    def _replication(self) -> ReplicationFacts:
+        return self[REPLICATION if REPLICATION in self.sections else REPLICATION_CONFIG]
 
     @property
     def watchdog(self) -> Seen[Watchdog]:
@@ -95,40 +110,3 @@ class ClusterNode(NodeFacts):
         return ha.moving.map(
             lambda tasks: {task.vmid: ha.clock - task.since for task in tasks if ha.clock - task.since <= uptime}
         )
-
-    @property
-    def hardware(self) -> Seen[HostResources]:
-        """The memory, CPUs and bridges."""
-        return self[ROOM].machinery
-
-    @property
-    def storage_states(self) -> Seen[tuple[StorageStatus, ...]]:
-        """The state and the usage of each storage on this node."""
-        return self[ROOM].storages
-
-    @property
-    def free_space(self) -> Seen[dict[str, int]]:
-        """The free bytes of each active storage."""
-        states = self.storage_states
-        return states.map(lambda rows: {row.name: row.available * 1024 for row in rows if row.status == "active"})
-
-    @property
-    def zfs_datasets(self) -> Seen[tuple[Dataset, ...]]:
-        """The file systems and volumes in the node's pools."""
-        return self[ZFS].datasets
-
-    @property
-    def lacks_zfs(self) -> bool:
-        """Whether the node is known to have no ZFS, or no program to list it."""
-        return self.has(ZFS) and self.zfs_datasets.kind is ProblemKind.ABSENT
-
-    @property
-    def zfs_failures(self) -> tuple[Seen[Any], ...]:
-        """The listings of the pools that have failed. A node without ZFS has no failures: it has no replicas."""
-        listings = (self[ZFS].datasets, self[ZFS].snapshots) if self.has(ZFS) else ()
-        return tuple(seen for seen in listings if seen.problem and seen.kind is not ProblemKind.ABSENT)
-
-    @property
-    def has_unknown_replicas(self) -> bool:
-        """Whether the node may have ZFS volumes that were not read."""
-        return not self.has(ZFS) or bool(self.zfs_failures)

@@ -8,6 +8,7 @@ import pytest
 
 from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.cluster import script_for_sections
+from pvefleet.facts.cluster_facts import _PATH_STARTS, NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import HOST_RESOURCES, ROOM, STORAGES
@@ -57,6 +58,21 @@ def test_no_section_of_a_node_that_has_not_responded_has_a_value() -> None:
     assert [
         (name, seen.source) for name in parts for part in parts[name] for seen in observations_in(part) if seen.is_read
     ] == []
+
+
+def test_no_observation_of_a_section_that_was_not_requested_counts_as_polled() -> None:
+    node = make_storage_world(1).facts().nodes[0].without(*all_sections().values())
+    values = [node[section] for section in all_sections().values() if isinstance(section, ParsedSection)]
+    parts = [part for value in values for part in (value if isinstance(value, tuple) else (value,))]
+
+    assert [seen.source for part in parts for seen in observations_in(part) if seen.was_polled] == []
+
+
+def test_no_property_of_a_node_hides_the_path_of_a_section() -> None:
+    node = make_storage_world(1).facts().nodes[0].without(*all_sections().values())
+    paths = {*all_sections(), *_PATH_STARTS} - set(dir(NodeFacts))
+
+    assert sorted(path for path in paths if node.part(path) is not None) == []
 
 
 def test_every_section_of_an_unreachable_node_is_unknown() -> None:

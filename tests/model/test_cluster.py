@@ -69,3 +69,30 @@ def test_the_storages_of_a_node_outside_the_membership_serve_a_report_but_no_cha
     cluster = world.facts(REPLICATION)
 
     assert (cluster.storages.is_read, cluster.storages_for_change.is_read) == (True, False)
+
+
+def test_a_failed_source_was_polled_unlike_one_that_was_not_requested(world: World) -> None:
+    world["pve02"].overrides["guest-processes"] = TIMED_OUT
+    world.kill("pve03")
+    cluster = world.facts(GUESTS)
+
+    assert [node.guest_processes.was_polled for node in cluster.nodes] == [True, True, False]
+    assert cluster.was_polled(lambda node: node.guest_processes)
+    assert not cluster.was_polled(lambda node: node.ha_files)
+    assert list(cluster.answers(lambda node: node.guest_processes)) == ["pve01"]
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ("onboot: 1", Maybe.YES),
+        ("onboot: yes", Maybe.YES),
+        ("onboot: 0", Maybe.NO),
+        ("onboot: 1\ntemplate: 1", Maybe.NO),
+    ],
+)
+def test_a_guest_starts_at_boot_as_proxmox_reads_its_options(world: World, options: str, expected: Maybe) -> None:
+    world.vm(101, "pve01", f"{options}\n")
+
+    assert world.facts(GUESTS, GUEST_CONFIGS).guests_by_vmid[101].starts_at_boot is expected
+    assert world.facts(GUESTS).guests_by_vmid[101].starts_at_boot is Maybe.UNKNOWN

@@ -16,21 +16,21 @@ from pvefleet.core.findings.replication import NOT_REPLICATED
 from pvefleet.core.objectives import NO_OBJECTIVES, GuestObjectives
 from pvefleet.core.subject import normalize_subject
 from pvefleet.core.task_call import TaskCall
+from pvefleet.facts.advice_needs import NEEDS
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.guests.room import ROOM
-from pvefleet.facts.guests.tasks import GUEST_TASKS
+from pvefleet.facts.guests.room import ROOM, STORAGE_STATES, STORAGES
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.host.neighbors import NEIGHBORS
-from pvefleet.facts.pve.ha import HA, HA_RECOVERIES
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.storage import RUN_STORAGE
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.ceph import CEPH
-from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.certificates.checks import certificate_findings
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 from pvefleet.features.guests.comparison.findings import unexplained_data_findings
@@ -49,7 +49,7 @@ from pvefleet.features.status.check_sources import select_findings, source_findi
 from pvefleet.features.status.design_checks import architecture_findings
 from pvefleet.features.status.guest_objectives import IsWaived
 from pvefleet.features.status.health_check import HealthCheck
-from pvefleet.features.status.host_checks import health_findings, unread_health_findings
+from pvefleet.features.status.host_checks import health_findings
 from pvefleet.features.status.link_checks import shared_bridge_findings, with_link_interfaces
 from pvefleet.features.status.other_sites import other_site_findings
 from pvefleet.features.status.reports import status_findings
@@ -58,11 +58,15 @@ from pvefleet.features.status.stale_locks import stale_lock_findings
 from pvefleet.model.ceph import faults as ceph_faults
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.nodes.health import unread_health_findings
 from pvefleet.model.nodes.overload import adjust_for_overload
 from pvefleet.model.nodes.releases import release_findings
 from pvefleet.model.unread_sources import source_timeout_findings
 
-_READ_ON_DEMAND = (BANDWIDTH_LIMITS, GUEST_TASKS, HA_RECOVERIES, LOCAL_VOLUMES, NEIGHBORS, RUN_STORAGE)
+_READ_ON_DEMAND = (
+    *(section for need in NEEDS for section in need.sections),
+    *(BANDWIDTH_LIMITS, GUEST_MARKS, NEIGHBORS, RUN_STORAGE, STORAGE_STATES, STORAGES),
+)
 """The sections that add details to a finding if a follow-up poll or a plan has read them."""
 
 
@@ -184,7 +188,7 @@ def _host_findings(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _guest_findings(cluster: Cluster) -> Iterator[Finding]:
-    if cluster.has(GUEST_CONFIGS):
+    if cluster.was_polled(lambda node: node.config_files):
         inventory = cluster.guest_inventory
         in_status = {(finding.code, finding.subject) for finding in stale_lock_findings(cluster)}
         found = guest_findings(cluster, cluster.membership, inventory, inventory.guests)

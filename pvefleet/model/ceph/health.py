@@ -33,14 +33,7 @@ _MAX_NAMES = 5
 
 def ceph_daemons_of(facts: ClusterFacts, node: str) -> CephDaemons | None:
     """Return the OSDs and monitors of *node*, or None if they were not read."""
-    return next(
-        (
-            node_facts[CEPH].daemons.or_none
-            for node_facts in facts.responding_nodes
-            if node_facts.name == node and node_facts.has(CEPH)
-        ),
-        None,
-    )
+    return facts.node(node)[CEPH].daemons.or_none
 
 
 def osd_hosts(facts: ClusterFacts) -> dict[int, str]:
@@ -135,7 +128,7 @@ def has_ok_to_stop_answer(facts: ClusterFacts, *, node: str) -> Verdict:
         return unmet(f"could not determine whether {node} runs Ceph OSDs or monitors")
     if not runs_ceph_daemons(facts, node):
         return MET
-    stop_check = next(node_facts.get(CEPH_STOP) for node_facts in facts.responding_nodes if node_facts.name == node)
+    stop_check = facts.node(node).get(CEPH_STOP)
     if stop_check is None:
         return unmet(f"the Ceph ok-to-stop check was not run for {node}")
     return _all_answered(
@@ -152,9 +145,7 @@ def is_ok_to_stop(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def is_stop_not_refused(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that none of Ceph's answers refuses to stop *node*. A missing answer does not hide another one."""
-    stop_check = next(
-        (node_facts.get(CEPH_STOP) for node_facts in facts.responding_nodes if node_facts.name == node), None
-    )
+    stop_check = facts.node(node).get(CEPH_STOP)
     osds = stop_check.osds.or_none if stop_check and stop_check.osds else None
     if osds is not None and osds.unknown_pgs:
         return unmet(f"Ceph has {count(osds.unknown_pgs, 'placement group')} in an unknown state")

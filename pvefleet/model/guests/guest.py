@@ -6,8 +6,10 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from parsers.guest_conf import GuestConf
+from pvefleet.facts.guests.machine_states import is_onboot
 from pvefleet.model.maybe import Maybe
 from pvefleet.model.nodes.standing import Standing
+from pvefleet.model.replicas.volumes import split_properties
 
 
 class GuestState(StrEnum):
@@ -68,6 +70,17 @@ class Guest:
     def is_template(self) -> bool:
         """Whether the guest is known to be a template."""
         return self.conf is not None and self.conf.get("template") == "1"
+
+    @property
+    def bridges(self) -> frozenset[str]:
+        """The bridges to which the guest is known to be attached."""
+        cards = (value for key, value in self.conf.options if key.startswith("net")) if self.conf else ()
+        return frozenset(split_properties(f",{card}")[1].get("bridge", "") for card in cards)
+
+    @property
+    def starts_at_boot(self) -> Maybe:
+        """Whether the configuration asks for a start at boot. A template never starts."""
+        return Maybe.UNKNOWN if self.conf is None else Maybe(is_onboot(dict(self.conf.options)))
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS, ConfigFile
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
+from pvefleet.facts.guests.tasks import CONSOLE_TASKS
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.guests.guest import Dispute, Guest, GuestInventory, GuestState
 from pvefleet.model.guests.outside import merge_standalone_nodes, with_outside_nodes
@@ -28,8 +29,6 @@ from pvefleet.model.nodes.outside_hosts import hosts_outside_cluster
 from pvefleet.model.nodes.standing import Standing
 
 _STATES = {"running": GuestState.RUNNING, "stopped": GuestState.STOPPED}
-CONSOLE_TASKS = frozenset({"vncproxy", "spiceproxy", "vncshell", "spiceshell"})
-"""The task types of guest consoles and node shells. They last as long as the window is open and block nothing."""
 CLONE_TASKS = frozenset({"qmclone", "vzclone"})
 CLONE_LOCKS = frozenset({"clone", "create"})
 """Locks that a clone task may hold. That task carries the VMID of the source guest."""

@@ -19,7 +19,7 @@ from pvefleet.model.ha.node_selection import (
     candidate_nodes,
     placement_constraints,
 )
-from pvefleet.model.ha.state import HaModel
+from pvefleet.model.ha.state import HaModel, is_wanted_by_ha
 
 
 class MoveCause(Enum):
@@ -109,7 +109,7 @@ def _is_managed(ha: HaModel, resource: HaResource, *, started_only: bool) -> boo
     if not started_only:
         return resource.state != "ignored"
     service = ha.services.get(resource.sid)
-    return resource.state in (None, "enabled", "started") and not (service and service.state == "error")
+    return is_wanted_by_ha(resource) and not (service and service.state == "error")
 
 
 def _is_balanced(ha: HaModel, sid: str) -> bool:

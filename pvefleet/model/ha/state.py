@@ -355,3 +355,13 @@ def is_disarmed_by_stopping(view: HaModel) -> bool:
     """Return whether HA was disarmed by stopping its services. Their outdated status is then not a fault."""
     disarm = view.manager.disarm if view.manager else None
     return disarm is not None and disarm.state == "disarmed" and not is_natively_disarmed(view)
+
+
+def requested_state_of(resource: HaResource) -> str:
+    """Return the requested state. The default is ``started``, for which ``enabled`` is an old alias."""
+    return "started" if resource.state in (None, "enabled") else str(resource.state)
+
+
+def is_wanted_by_ha(resource: HaResource) -> bool:
+    """Return whether HA would run the guest. HA starts its guests regardless of ``onboot``."""
+    return requested_state_of(resource) == "started"

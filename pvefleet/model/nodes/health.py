@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from typing import Any
 
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
@@ -267,3 +267,16 @@ def _reference_clock(clocks: Mapping[str, _Clock], limit: float) -> _Clock:
 
 def _describe_accuracy(clock: _Clock, reference: _Clock) -> str:
     return f"measured over one SSH round trip, accurate to within {clock.uncertainty + reference.uncertainty:.1f} s"
+
+
+def unread_health_findings(node: NodeFacts) -> Iterator[Finding]:
+    """Yield a finding for each health source that could not be read, unless a finding about its daemon covers it."""
+    health = node.get(HEALTH)
+    if health is None:
+        return
+    daemons = {health.knet.source} if node.quorum.problem else set()
+    if in_no_cluster(node):
+        daemons |= {health.authkey.source, health.conf_test.source}
+    observations = [getattr(health, field.name) for field in fields(health)]
+    observations += [node.host_key_known] if node.host_key_known else []
+    yield from unread_source_findings(node, observations, daemons)

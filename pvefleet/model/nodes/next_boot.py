@@ -26,17 +26,14 @@ def kernel_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 def runs_on_or_through(facts: ClusterFacts, node: str) -> bool:
     """Return whether this process runs on *node* or connects through it."""
-    return any(
-        node_facts.via == VIA_LOCAL or (node_facts[NEXT_BOOT].or_none and node_facts[NEXT_BOOT].value.client_is_on_node)
-        for node_facts in facts.responding_nodes
-        if node_facts.name == node
-    )
+    member = facts.node(node)
+    boot = member[NEXT_BOOT].or_none
+    return member.responded and (member.via == VIA_LOCAL or (boot is not None and boot.client_is_on_node))
 
 
 def can_observe_reboot(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that this process would survive a reboot of *node* and could observe its return."""
-    seen = next((node_facts.get(NEXT_BOOT) for node_facts in facts.responding_nodes if node_facts.name == node), None)
-    if seen is None or not seen.is_read:
+    if not facts.node(node)[NEXT_BOOT].is_read:
         return unmet(f"could not determine whether this command runs on {node} or connects through it")
     if runs_on_or_through(facts, node):
         return failed_permanently(

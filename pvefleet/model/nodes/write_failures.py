@@ -51,8 +51,7 @@ def _logged_error(node: NodeFacts) -> list[str]:
 
 
 def _exhaustion(node: NodeFacts) -> str:
-    seen = node.get(ROOT_DISK)
-    disk = seen.or_none if seen else None
+    disk = node[ROOT_DISK].or_none
     if disk and disk.space.total and disk.space.free < _EXHAUSTED_BYTES:
         return f"{size(disk.space.free)} free"
     return "no free inodes" if disk and disk.inodes.total and not disk.inodes.free else ""

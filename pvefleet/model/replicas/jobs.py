@@ -22,7 +22,7 @@ from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.model.authority import nodes_by_authority
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.guests.ownership import GuestList, reported_guests
-from pvefleet.model.membership import Membership, membership
+from pvefleet.model.membership import Membership, membership, quorate_nodes
 from pvefleet.model.names import NodeNames, node_names
 
 DEFAULT_SCHEDULE = "*/15"
@@ -261,3 +261,8 @@ def _by_dataset(held: tuple[HeldSnapshot, ...]) -> Mapping[str, frozenset[str]]:
 def template_vmids(facts: ClusterFacts) -> frozenset[int]:
     """Return the guests that are known to be templates. Neither a failover nor HA moves them."""
     return frozenset(vmid for vmid, conf in replication_view(facts).configs.items() if conf.get("template") == "1")
+
+
+def cluster_time(facts: ClusterFacts) -> float:
+    """Return the Unix time of a quorate node, or 0 if none was read."""
+    return next((node[REPLICATION].clock for node in quorate_nodes(facts) if node.has(REPLICATION)), 0.0)

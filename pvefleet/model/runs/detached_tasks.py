@@ -14,7 +14,7 @@ def task_on(facts: ClusterFacts, *, node: str, task: str) -> DetachedTask | None
 
 
 def _tasks(facts: ClusterFacts, node: str) -> tuple[DetachedTask, ...] | None:
-    observation = next((node_facts.get(TASKS) for node_facts in facts.nodes if node_facts.name == node), None)
+    observation = facts.node(node).get(TASKS)
     return observation.or_none if observation else None
 
 

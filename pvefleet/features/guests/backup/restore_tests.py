@@ -8,9 +8,11 @@ from collections.abc import Iterator
 from parsers.guest_conf import GuestConf
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.restore_tests import TEST_GUEST_NOT_REMOVED
+from pvefleet.facts.observation import Seen
 from pvefleet.features.guests.sources.trials import (
     ACTIVE_RESTORE_TEST,
     RESTORE_TESTS,
+    ActiveTrial,
     TrialOutcome,
     TrialRecords,
     TrialResult,
@@ -18,6 +20,7 @@ from pvefleet.features.guests.sources.trials import (
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
+from pvefleet.model.node import ClusterNode
 
 _UUID = re.compile(r"uuid=([0-9a-fA-F-]{36})")
 _NETWORK_DEVICE = re.compile(r"net[0-9]+")
@@ -51,12 +54,17 @@ def guest_identity(kind: str, conf: GuestConf) -> tuple[str, ...]:
 @cached_per_facts
 def recorded_tests(cluster: Cluster) -> TrialRecords | None:
     """Return the records according to a quorate node, or else any node; None if no node could read them."""
-    copies = (
-        seen.or_none
-        for node in (*cluster.quorate_nodes, *cluster.responding_nodes)
-        if (seen := node.get(RESTORE_TESTS))
-    )
-    return next((records for records in copies if records is not None), None)
+    return cluster.first_answer("the restore tests", tests_recorded_on).or_none
+
+
+def tests_recorded_on(node: ClusterNode) -> Seen[TrialRecords]:
+    """Return the records in the node's copy of /etc/pve."""
+    return node[RESTORE_TESTS]
+
+
+def active_test(node: ClusterNode) -> Seen[ActiveTrial | None]:
+    """Return the test that is running on *node*, or that has not been cleaned up."""
+    return node[ACTIVE_RESTORE_TEST]
 
 
 def last_conclusive_test(cluster: Cluster, guest: Guest) -> TrialResult | None:
@@ -77,8 +85,7 @@ def last_test_of_config(cluster: Cluster, vmid: int, kind: str, conf: GuestConf)
 def leftover_test_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node whose cleanup timer has failed to remove a test guest, or is not running."""
     for node in cluster.responding_nodes:
-        seen = node.get(ACTIVE_RESTORE_TEST)
-        if seen and (test := seen.or_none) and (test.problem or not test.timer_active):
+        if (test := active_test(node).or_none) and (test.problem or not test.timer_active):
             reason = test.problem or "its cleanup timer is not running"
             message = f"test guest {test.test_id} on {node.name} has not been cleaned up: {reason}"
             yield TEST_GUEST_NOT_REMOVED.finding(node.name, message)

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.facts.guests.configs import LIVE_TASKS
+from pvefleet.facts.guests.tasks import CONSOLE_TASKS
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS, PlacedGuest
-from pvefleet.model.guests.inventory import CONSOLE_TASKS
 
 _SECONDS = 30.0
 CONFIG_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
