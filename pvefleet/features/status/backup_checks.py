@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from datetime import datetime
 
 from pvefleet.core.advice import native_step
 from pvefleet.core.finding import Finding
@@ -75,9 +74,9 @@ class _Checks:
         yield from selector_findings
         if cluster.guest_inventory.pools is None:
             for node in cluster.responding_nodes:
-                yield from unread_source_findings(node, (node[GUEST_CONFIGS].pools,))
+                yield from unread_source_findings(node, (node.guest_pools,))
         required = self.objectives.backup_rpo_seconds is not None
-        coverage, now = job_coverage(cluster), _now(cluster)
+        coverage, now = job_coverage(cluster), cluster.polled_at
         uncovered = [
             Violation(guest, (*map(_why_inactive, coverage[guest.vmid].inactive), *coverage[guest.vmid].problems))
             for guest in guests
@@ -110,7 +109,7 @@ class _Checks:
     def age_findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the findings about backups that are old or missing, or whose age is unknown."""
         rpo = self.objectives.backup_rpo_seconds
-        limit, now = rpo or _OLD_SECONDS, _now(cluster)
+        limit, now = rpo or _OLD_SECONDS, cluster.polled_at
         due = (oldest_listing_time(cluster) or now) - limit
         coverage, times = job_coverage(cluster), backup_times(cluster)
         old, unknown = [], []
@@ -175,10 +174,6 @@ class _Checks:
 
     def _guests_to_back_up(self, cluster: Cluster) -> tuple[list[Guest], list[Finding]]:
         return checked_guests(cluster, self.objectives.backup_exempt, "backup_exempt", kinds.BACKUP_EXEMPTION_IGNORED)
-
-
-def _now(cluster: Cluster) -> float:
-    return datetime.fromisoformat(cluster.taken_at).timestamp()
 
 
 def _created(guest: Guest) -> int:

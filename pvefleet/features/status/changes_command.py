@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import datetime
-
 from pvefleet.cli.fleet import Fleet
 from pvefleet.cli.views.present import present_note
 from pvefleet.core.errors import UsageError
@@ -20,7 +18,7 @@ def cluster_changes(fleet: Fleet, *, since: str = "") -> ChangesReport:
     cluster = fleet.facts(*STATUS_SECTIONS, *SECTIONS)
     start = None
     if since:
-        start, reading = _parse_since(since, datetime.fromisoformat(cluster.taken_at).timestamp())
+        start, reading = _parse_since(since, cluster.polled_at)
         if reading:
             present_note(reading)
     problems = status_problems(cluster, rpo_seconds=fleet.policy.rpo_seconds)

@@ -63,15 +63,12 @@ def single_link_findings(subject: str, addresses: Mapping[str, int], *, free: in
 
 
 def _timers(cluster: Cluster, subject: str) -> Iterator[Finding]:
-    for node in cluster.responding_nodes:
-        if not node.cmap.is_read:
-            continue
-        token = node.cmap.value.int("runtime.config.totem.token")
-        consensus = node.cmap.value.int("runtime.config.totem.consensus")
+    for name, cmap in cluster.answers(lambda node: node.cmap).items():
+        token, consensus = cmap.int("runtime.config.totem.token"), cmap.int("runtime.config.totem.consensus")
         if token is not None and consensus is not None and token + consensus > _RECOVERY_LIMIT_MS:
             message = (
                 f"the corosync token timeout ({token} ms) and consensus timeout ({consensus} ms) add up to "
                 f"{(token + consensus) / 1000:.0f} s, which may be too long for HA"
             )
-            yield TIMEOUTS_NEAR_HA_LIMIT.finding(subject, message, [f"values in effect on {node.name}"])
+            yield TIMEOUTS_NEAR_HA_LIMIT.finding(subject, message, [f"values in effect on {name}"])
             return

@@ -6,7 +6,6 @@ therefore only a suspect until a second poll shows the same.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 from pvefleet.core.finding import Finding
@@ -19,12 +18,7 @@ Duplicate = tuple[int, tuple[str, ...]]
 
 def suspected_duplicates(cluster: Cluster) -> frozenset[Duplicate]:
     """Return the guests that run on several nodes of the cluster, although none of those nodes has a task for them."""
-    running = defaultdict(list)
-    for node in cluster.responding_nodes:
-        if processes := node.guest_processes.or_none:
-            for vmid in processes.with_process:
-                running[vmid].append(node.name)
-    several = {vmid: names for vmid, names in running.items() if len(names) > 1}
+    several = {vmid: names for vmid, names in cluster.nodes_with_process.items() if len(names) > 1}
     if not several or not cluster.membership.peers:
         return frozenset()
     tasks = RunningTasks({node.name: running_tasks(node) for node in cluster.responding_nodes})

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import fields
-from ipaddress import ip_address
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.config import CONF_FAILS_RESTART
@@ -19,14 +17,12 @@ from pvefleet.core.findings.health import (
 from pvefleet.core.findings.links import LINK_FLAPPED, LINK_HIGH_LATENCY, LINK_LOW_MTU, RETRANSMITS
 from pvefleet.core.formatting import count
 from pvefleet.core.versions import node_with_oldest_version
-from pvefleet.facts.host.health import HEALTH, HealthFacts
-from pvefleet.features.corosync.change_checks import corosync_versions
 from pvefleet.features.diagnosis.host_health.services import OPTIONAL_WITHOUT_HA, is_ha_unused
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import Membership, in_no_cluster
+from pvefleet.model.network.addresses import parse_address
 from pvefleet.model.network.links import count_link_flaps
 from pvefleet.model.node import ClusterNode
-from pvefleet.model.nodes import health as node_health
 from pvefleet.model.nodes.health import invalid_conf_files
 from pvefleet.model.nodes.ssh_trust import host_key_findings
 from pvefleet.model.quorum.authkeys import authkey_findings
@@ -43,32 +39,30 @@ def health_findings(cluster: Cluster, membership: Membership) -> Iterator[Findin
     yield from _differences(cluster, membership)
     off = _stopped_ha_units(cluster)
     if off:
-        subject = cluster.name or cluster.here or "cluster"
         evidence = [f"{unit} is inactive on {name}" for name, units in off.items() for unit in sorted(units)]
         message = "the HA services are stopped, and no HA resources are configured"
-        yield HA_SERVICES_STOPPED.finding(subject, message, evidence, nodes=",".join(off))
+        yield HA_SERVICES_STOPPED.finding(cluster.subject, message, evidence, nodes=",".join(off))
     for node in cluster.responding_nodes:
-        health = node.get(HEALTH)
-        if health is None:
+        if not node.corosync_conf_test.was_polled:
             continue
-        yield from _configuration(node, health)
-        yield from _own_name(node, health)
-        yield from _links(cluster, node, health, membership)
-        yield from _logins(node, health)
+        yield from _configuration(node)
+        yield from _own_name(node)
+        yield from _links(cluster, node, membership)
+        yield from _logins(node)
         yield from host_key_findings(node)
-        if health.synchronised.or_none is False:
+        if node.is_member_synchronized.or_none is False:
             yield NTP_NOT_SYNCHRONIZED.finding(node.name, f"the clock on {node.name} is not synchronized by NTP")
 
 
 def _differences(cluster: Cluster, membership: Membership) -> Iterator[Finding]:
-    subject = cluster.name or cluster.here or "cluster"
-    by_node = corosync_versions(cluster)
+    by_node = cluster.corosync_versions
     if len(set(by_node.values())) > 1:
         evidence = [f"{name} {version}" for name, version in by_node.items()]
         message = "the nodes run different versions of corosync"
-        yield COROSYNC_VERSIONS_DIFFER.finding(subject, message, evidence, node=node_with_oldest_version(by_node))
-    keys = {n.name: n[HEALTH].authkey.value for n in cluster.responding_nodes if n[HEALTH].authkey.or_none}
-    yield from authkey_findings(subject, keys)
+        yield COROSYNC_VERSIONS_DIFFER.finding(
+            cluster.subject, message, evidence, node=node_with_oldest_version(by_node)
+        )
+    yield from authkey_findings(cluster.subject, cluster.authkeys)
     yield from _name_resolution_findings(cluster, membership)
 
 
@@ -81,7 +75,7 @@ def _name_resolution_findings(cluster: Cluster, membership: Membership) -> Itera
     link_addresses = {address for peer in membership.peers for _, address in peer.addresses}
     seen: dict[str, dict[frozenset[str], list[str]]] = {}
     for node in cluster.responding_nodes:
-        for resolved in node[HEALTH].names.or_else(()):
+        for resolved in node.member_lookups.or_else(()):
             if not resolved.addresses and resolved.name not in link_addresses:
                 continue
             answers = frozenset(address for address in resolved.addresses if not _loopback(address))
@@ -95,12 +89,12 @@ def _name_resolution_findings(cluster: Cluster, membership: Membership) -> Itera
                 for ips, nodes in views.items()
             ]
             message = f"{name} does not resolve to the same address on all nodes"
-            asked = ",".join(node.name for node in cluster.responding_nodes if node.has(HEALTH))
+            asked = ",".join(node.name for node in cluster.responding_nodes)
             yield NAME_RESOLVES_DIFFERENTLY.finding(name, message, evidence, nodes=asked)
 
 
-def _own_name(node: ClusterNode, health: HealthFacts) -> Iterator[Finding]:
-    names = health.names.or_none
+def _own_name(node: ClusterNode) -> Iterator[Finding]:
+    names = node.member_lookups.or_none
     if not names:
         return
     own = names[0]
@@ -112,14 +106,12 @@ def _own_name(node: ClusterNode, health: HealthFacts) -> Iterator[Finding]:
 
 
 def _loopback(address: str) -> bool:
-    try:
-        return ip_address(address.partition("%")[0]).is_loopback
-    except ValueError:
-        return False
+    parsed = parse_address(address.partition("%")[0])
+    return parsed is not None and parsed.is_loopback
 
 
-def _configuration(node: ClusterNode, health: HealthFacts) -> Iterator[Finding]:
-    verdict = health.conf_test.or_none
+def _configuration(node: ClusterNode) -> Iterator[Finding]:
+    verdict = node.corosync_conf_test.or_none
     # A file that cannot be parsed has the same finding, with the line.
     if (
         verdict
@@ -136,13 +128,13 @@ def _stopped_ha_units(cluster: Cluster) -> Mapping[str, Collection[str]]:
     stopped = {
         node.name: [unit for unit in OPTIONAL_WITHOUT_HA if node.service(unit).or_none is ServiceState.STOPPED]
         for node in cluster.responding_nodes
-        if node.has(HEALTH) and is_ha_unused(cluster)
+        if node.corosync_conf_test.was_polled and is_ha_unused(cluster)
     }
     return {name: units for name, units in stopped.items() if units}
 
 
-def _links(cluster: Cluster, node: ClusterNode, health: HealthFacts, membership: Membership) -> Iterator[Finding]:
-    trouble = health.trouble.or_none
+def _links(cluster: Cluster, node: ClusterNode, membership: Membership) -> Iterator[Finding]:
+    trouble = node.link_trouble.or_none
     if trouble is not None:
         for (peer, link), times in sorted(count_link_flaps(cluster, node, trouble, membership).items()):
             name = membership.name_of(peer)
@@ -152,7 +144,7 @@ def _links(cluster: Cluster, node: ClusterNode, health: HealthFacts, membership:
         if trouble.retransmits:
             message = f"corosync on {node.name} logged {count(trouble.retransmits, 'retransmit')} in the last hour"
             yield RETRANSMITS.finding(node.name, message)
-    for stats in health.knet.or_else(()):
+    for stats in node.knet_links.or_else(()):
         if not stats.connected or (node.quorum.or_none and stats.nodeid == node.quorum.value.nodeid):
             continue
         name = membership.name_of(stats.nodeid)
@@ -165,21 +157,8 @@ def _links(cluster: Cluster, node: ClusterNode, health: HealthFacts, membership:
             yield LINK_LOW_MTU.finding(subject, f"{path} has an MTU of only {stats.mtu} bytes")
 
 
-def _logins(node: ClusterNode, health: HealthFacts) -> Iterator[Finding]:
-    files = health.key_files.or_none
+def _logins(node: ClusterNode) -> Iterator[Finding]:
+    files = node.authorized_key_files.or_none
     if files is not None and (not files or files[0].startswith(_INSIDE_PVE)):
         evidence = [f"sshd AuthorizedKeysFile: {', '.join(files) or 'none'}"]
         yield LOGINS_DEPEND_ON_PMXCFS.finding(node.name, f"SSH key login to {node.name} depends on pmxcfs", evidence)
-
-
-def unread_health_findings(node: ClusterNode) -> Iterator[Finding]:
-    """Yield a finding for each health source that could not be read, unless a finding about its daemon covers it."""
-    health = node.get(HEALTH)
-    if health is None:
-        return
-    daemons = {health.knet.source} if node.quorum.problem else set()
-    if in_no_cluster(node):
-        daemons |= {health.authkey.source, health.conf_test.source}
-    observations = [getattr(health, field.name) for field in fields(health)]
-    observations += [node.host_key_known] if node.host_key_known else []
-    yield from node_health.unread_source_findings(node, observations, daemons)

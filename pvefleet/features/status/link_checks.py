@@ -13,12 +13,10 @@ from dataclasses import replace
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.architecture import NO_DEDICATED_COROSYNC_NETWORK, SINGLE_LINK
 from pvefleet.core.formatting import count
-from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import Membership
 from pvefleet.model.network.addresses import find_own_address, parse_address
 from pvefleet.model.node import ClusterNode
-from pvefleet.model.replicas.volumes import split_properties
 
 
 def with_link_interfaces(cluster: Cluster, members: Membership, findings: Sequence[Finding]) -> Iterator[Finding]:
@@ -41,9 +39,7 @@ def with_link_interfaces(cluster: Cluster, members: Membership, findings: Sequen
         yield replace(finding, evidence=(*finding.evidence, *evidence)) if finding.code == SINGLE_LINK else finding
     if not reported and any(len(interfaces[name]) > 1 for name in only_interface):
         message = f"all corosync links use the same network interface on {', '.join(only_interface)}"
-        yield SINGLE_LINK.finding(
-            cluster.name or cluster.here or "cluster", message, evidence, link=_next_link_number(members)
-        )
+        yield SINGLE_LINK.finding(cluster.subject, message, evidence, link=_next_link_number(members))
 
 
 def shared_bridge_findings(cluster: Cluster, members: Membership) -> Iterator[Finding]:
@@ -62,8 +58,7 @@ def shared_bridge_findings(cluster: Cluster, members: Membership) -> Iterator[Fi
             for name, links in crowded.items()
             for interface in links
         ]
-        subject = cluster.name or cluster.here or "cluster"
-        yield NO_DEDICATED_COROSYNC_NETWORK.finding(subject, message, evidence, link=_next_link_number(members))
+        yield NO_DEDICATED_COROSYNC_NETWORK.finding(cluster.subject, message, evidence, link=_next_link_number(members))
 
 
 def _next_link_number(members: Membership) -> int:
@@ -74,7 +69,7 @@ def _next_link_number(members: Membership) -> int:
 
 def _link_interfaces(node: ClusterNode, members: Membership) -> list[str]:
     """Return the interface of each of the node's links; empty for a link whose interface is unknown."""
-    interfaces = node[PREFLIGHT].interfaces.or_else(())
+    interfaces = node.link_interfaces.or_else(())
     by_address = {
         parse_address(address.address): interface.name for interface in interfaces for address in interface.addresses
     }
@@ -84,11 +79,7 @@ def _link_interfaces(node: ClusterNode, members: Membership) -> list[str]:
 
 def _guests_per_bridge(cluster: Cluster) -> Counter[tuple[str, str]]:
     """Return the number of guests that are attached to each bridge of each node."""
-    found: Counter[tuple[str, str]] = Counter()
-    for guest in cluster.guests:
-        cards = (value for key, value in guest.conf.options if key.startswith("net")) if guest.conf else ()
-        found.update({(guest.node, split_properties(f",{value}")[1].get("bridge", "")) for value in cards})
-    return found
+    return Counter((guest.node, bridge) for guest in cluster.guests for bridge in guest.bridges)
 
 
 def _shared_with(guests: int) -> str:

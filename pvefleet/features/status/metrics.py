@@ -14,9 +14,6 @@ from datetime import datetime
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.report import LinkState
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.guests.backup.backups import backup_times
 from pvefleet.features.ha.report_rows import service_rows, summarize_ha
 from pvefleet.features.replication.rows import job_rows
@@ -132,7 +129,7 @@ def _link_samples(cluster: Cluster, members: Membership) -> Iterator[_Sample]:
 
 
 def _ha_samples(cluster: Cluster) -> Iterator[_Sample]:
-    if not cluster.has(HA):
+    if not cluster.was_polled(lambda node: node.ha_files):
         return
     model = cluster.ha
     resources = service_rows(cluster, model, ())
@@ -146,8 +143,6 @@ def _ha_samples(cluster: Cluster) -> Iterator[_Sample]:
 
 
 def _replication_samples(cluster: Cluster) -> Iterator[_Sample]:
-    if not cluster.has(REPLICATION):
-        return
     # Without replication.cfg, a guest's former node may report the same job with an older time. The newest row wins.
     rows = sorted(job_rows(cluster.replication), key=lambda row: _timestamp(row.last_sync) or 0)
     for (vmid, target), row in sorted({(row.guest, row.target): row for row in rows}.items()):
@@ -156,7 +151,7 @@ def _replication_samples(cluster: Cluster) -> Iterator[_Sample]:
 
 
 def _backup_samples(cluster: Cluster) -> Iterator[_Sample]:
-    if not cluster.has(GUEST_CONFIGS):
+    if not cluster.was_polled(lambda node: node.config_files):
         return
     for vmid, backup in sorted(backup_times(cluster).items()):
         yield _sample("backup_state", 1, vmid=vmid, state=backup.state)

@@ -24,7 +24,7 @@ def power_loss_findings(cluster: Cluster) -> Iterator[Finding]:
         return
     if max(uptimes.values()) - min(uptimes.values()) <= _SAME_OUTAGE_SECONDS:
         message = f"{listed(list(uptimes))} booted {span(min(uptimes.values()))} ago without a clean shutdown"
-        yield RESTARTED_WITHOUT_SHUTDOWN.finding(cluster.name or cluster.here or "cluster", message, node=min(uptimes))
+        yield RESTARTED_WITHOUT_SHUTDOWN.finding(cluster.subject, message, node=min(uptimes))
 
 
 def _has_crashed(node: ClusterNode) -> bool:

@@ -15,11 +15,7 @@ from pvefleet.core.findings.quorum import COROSYNC_NOT_RUNNING, COROSYNC_UNRESPO
 from pvefleet.core.findings.replication import JOB_DISABLED, ONLY_REPLICAS_REMAIN
 from pvefleet.core.findings.runs import RUN_UNFINISHED
 from pvefleet.core.report import LinkAddress
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.guests.room import STORAGE_STATES
-from pvefleet.facts.host.usage import ROOT_DISK, STATISTICS
-from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.observation import ProblemKind, polled
 from pvefleet.features.diagnosis.host_health.disk_space import disk_space_findings, storage_usage
 from pvefleet.features.diagnosis.host_health.hung_mounts import (
     hung_mount_findings,
@@ -113,8 +109,8 @@ def _confirmed_storage_findings(cluster: Cluster) -> Iterator[Finding]:
     yield from offline_storage_findings(cluster)
     explained = {name for nodes in suspected_storages(cluster).values() for name in nodes}
     for node in cluster.responding_nodes:
-        unread = (None if node.name in explained else node.get(STORAGE_STATES), node.get(SILENT_TASKS))
-        yield from unread_source_findings(node, filter(None, unread))
+        storages = () if node.name in explained else (node.probed_storage_states,)
+        yield from unread_source_findings(node, polled(*storages, node[SILENT_TASKS]))
     if all(SILENT_TASKS in node.sections for node in cluster.responding_nodes):
         yield from stalled_task_findings(cluster)
 
@@ -143,10 +139,10 @@ def status_findings(
         add(_confirmed_storage_findings, source=storage_facts)
     add(daemon_findings)
     add(stalled_daemon_findings, source=storage_facts or cluster)
-    if cluster.has(HA):
+    if cluster.was_polled(lambda node: node.ha_files):
         add(lambda _: ha_findings(cluster, members), stopped_ha_guest_findings)
     add(failback_findings)
-    if cluster.has(REPLICATION):
+    if cluster.was_polled(lambda node: node.replication_jobs):
         add(lambda _: replication_findings(cluster, members, rpo_seconds=rpo_seconds))
     add(stale_lock_findings)
     add(lambda _: (with_thin_pool_as_cause(cluster, finding) for finding in real_state_findings(cluster)))
@@ -230,8 +226,8 @@ def status_report(
         nodes=node_rows(cluster, members),
         links=link_rows(cluster, members),
         guests=guest_rows(cluster),
-        ha=ha_summary(cluster) if cluster.has(HA) else None,
-        replication=replication_summary(cluster) if cluster.has(REPLICATION) else None,
+        ha=ha_summary(cluster) if cluster.was_polled(lambda node: node.ha_files) else None,
+        replication=replication_summary(cluster) if cluster.was_polled(lambda node: node.replication_jobs) else None,
         usage=usage_rows(cluster),
     )
 
@@ -394,7 +390,7 @@ def usage_rows(cluster: Cluster) -> tuple[UsageRow, ...]:
 
 
 def _usage_row(cluster: Cluster, node: ClusterNode) -> UsageRow:
-    root, memory, statistics = node[ROOT_DISK].or_none, node[MEMORY_USAGE].or_none, node[STATISTICS].or_none
+    root, memory, statistics = node.root_disk.or_none, node[MEMORY_USAGE].or_none, node.published_usage.or_none
     cpu_share = statistics.cpu_share if statistics else None
     return UsageRow(
         node=node.name,

@@ -10,7 +10,7 @@ from pvefleet.core.findings.runs import RUN_IN_PROGRESS, RUN_UNFINISHED, STALE_L
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.formatting import span
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.runs.held_run import RUNS, HeldRun
+from pvefleet.facts.runs.held_run import HeldRun
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.runs.fired_timers import closing_fix, describe_fired_timers
 from pvefleet.model.runs.open_run import abort_after_rescue, abort_step, is_left_over, lost_holders, resume_after_fix
@@ -26,18 +26,15 @@ _PROPAGATION_SECONDS = 60.0
 def run_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield one finding for each run that holds a lease. Yield nothing unless the facts include the RUNS section."""
     held: dict[str, dict[str, HeldRun]] = {}
-    for node in cluster.responding_nodes:
-        held_run = node[RUNS].or_none
-        if held_run is not None:
-            held.setdefault(held_run.run, {})[node.name] = held_run
+    for name, lease in cluster.leases.items():
+        held.setdefault(lease.run, {})[name] = lease
     for run, copies in sorted(held.items()):
         yield _run_finding(cluster, run, copies)
 
 
 def stopped_runs_by_guest(cluster: Cluster) -> Mapping[str, str]:
     """Return the ID of each stopped run by the VMIDs of its failed steps, which have IDs such as ``rollback/100``."""
-    copies = (node[RUNS].or_none for node in cluster.responding_nodes if node.has(RUNS))
-    stopped = (copy for copy in copies if copy is not None and copy.state in _STOPPED)
+    stopped = (copy for copy in cluster.leases.values() if copy.state in _STOPPED)
     return {vmid: copy.run for copy in stopped for step in copy.failed_steps for vmid in step.split("/")[1:2]}
 
 

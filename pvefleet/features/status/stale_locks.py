@@ -10,12 +10,11 @@ from collections.abc import Collection, Iterator
 from dataclasses import replace
 
 from pvefleet.core.finding import Finding
-from pvefleet.facts.guests.listing import GUESTS, LockedGuest
-from pvefleet.facts.guests.machine_states import MACHINE_STATES
+from pvefleet.facts.guests.listing import LockedGuest
+from pvefleet.features.guests.backup.restore_tests import active_test
 from pvefleet.features.guests.locks.findings import lock_findings
 from pvefleet.features.guests.locks.kinds import HIBERNATED
 from pvefleet.features.guests.real_state_findings import ha_resources
-from pvefleet.features.guests.sources.trials import ACTIVE_RESTORE_TEST
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
 from pvefleet.model.guests.guest import Guest, GuestState
@@ -39,8 +38,7 @@ def stale_lock_findings(cluster: Cluster) -> Iterator[Finding]:
 
 def suspected_locks(cluster: Cluster) -> frozenset[Lock]:
     """Return the locks that no task seems to hold. If there are any, ``cluster.status`` polls again."""
-    states = {node.name: seen.value for node in cluster.nodes if (seen := node.get(MACHINE_STATES)) and seen.or_none}
-    latest = {name: state.latest_tasks for name, state in states.items()}
+    latest = cluster.answers(lambda node: node.guest_states.map(lambda states: states.latest_tasks))
     return frozenset(
         (guest.vmid, guest.lock, latest.get(guest.node, {}).get(str(guest.vmid))) for guest in _suspects(cluster)
     )
@@ -49,16 +47,7 @@ def suspected_locks(cluster: Cluster) -> frozenset[Lock]:
 def without_new_locks(cluster: Cluster, earlier: Collection[Lock]) -> Cluster:
     """Return *cluster* without the suspected locks that are not among the *earlier* suspects."""
     new = {vmid for vmid, *_ in suspected_locks(cluster).difference(earlier)}
-    return replace(cluster, nodes=tuple(_without_locks(node, new) for node in cluster.nodes)) if new else cluster
-
-
-def _without_locks(node: ClusterNode, vmids: Collection[int]) -> ClusterNode:
-    if not _locked_guests(node):
-        return node
-    here = node.local_guests
-    assert here.is_read
-    guests = replace(here.value, locked=tuple(guest for guest in here.value.locked if guest.vmid not in vmids))
-    return node.with_value(GUESTS, node[GUESTS]._replace(listed=here.with_value(guests)))
+    return replace(cluster, nodes=tuple(node.without_locks(new) for node in cluster.nodes)) if new else cluster
 
 
 def _locked_guests(node: ClusterNode) -> tuple[LockedGuest, ...]:
@@ -69,8 +58,7 @@ def _suspects(cluster: Cluster) -> Iterator[Guest]:
     if not any(map(_locked_guests, cluster.responding_nodes)):
         return
     members = cluster.membership
-    outside = cluster.outside_hosts if members.peers else {}
-    nodes = [node for node in cluster.responding_nodes if node.name not in outside]
+    nodes = [node for node in cluster.inside_nodes if node.responded]
     tasks = RunningTasks({node.name: running_tasks(node) for node in nodes})
     online = {members.name_of(nodeid) for part in members.partitions for nodeid in part.members}
     for node in nodes:
@@ -90,10 +78,10 @@ def _suspects(cluster: Cluster) -> Iterator[Guest]:
 
 def _is_removed_automatically(node: ClusterNode, locked: LockedGuest) -> bool:
     """Check whether the lock belongs to a restore test, or is a backup lock that startall is about to remove."""
-    test, states = node.get(ACTIVE_RESTORE_TEST), node.get(MACHINE_STATES)
-    if test and test.or_none and test.or_none.test_id == locked.vmid:
+    test, states = active_test(node).or_none, node.guest_states.or_none
+    if test and test.test_id == locked.vmid:
         return True
-    is_booting = states and states.or_none and (states.value.startall_waiting or states.value.startall_running)
+    is_booting = states and (states.startall_waiting or states.startall_running)
     return bool(is_booting) and locked.conf.get("lock") == "backup"
 
 

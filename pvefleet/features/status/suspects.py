@@ -10,7 +10,6 @@ from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.finding import Finding
 from pvefleet.core.native_errors import first_specific_error
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.pve.node_logins import NODE_LOGINS
 from pvefleet.features.changes.describe import describe
 from pvefleet.features.changes.differences import Change, Difference, node_states
 from pvefleet.features.changes.probes import suspect_lines
@@ -35,19 +34,14 @@ def searched_failures(cluster: Cluster, findings: Sequence[Finding]) -> dict[int
 
 def _completed(cluster: Cluster, failure: Failure) -> Failure:
     """Add what a guest uses. A transfer whose login is known to fail becomes a failure of that login."""
-    for source in (node for node in cluster.responding_nodes if node.name == failure.nodes[0]):
-        is_transfer = failure.kind is ObjectKind.STORAGE and not failure.name and len(failure.nodes) == 2
-        seen = source.get(NODE_LOGINS) if is_transfer else None
-        for login in seen.or_else(()) if seen else ():
-            if (login.status or login.greeting) and login.node in _pve_names(cluster, failure.nodes[1:]):
+    if failure.kind is ObjectKind.STORAGE and not failure.name and len(failure.nodes) == 2:
+        source, target = failure.nodes
+        for login in cluster.node(source).peer_logins.or_else(()):
+            if (login.status or login.greeting) and login.node == cluster.names.cluster_names.get(target):
                 return replace(failure, kind=ObjectKind.LOGIN, errors=(login.error, *failure.errors))
     if failure.kind in (ObjectKind.VM, ObjectKind.CONTAINER):
         return replace(failure, uses=(*failure.uses, *_used_by_guest(cluster, failure.name)))
     return failure
-
-
-def _pve_names(cluster: Cluster, names: Sequence[str]) -> list[str]:
-    return [node.pve_name for node in cluster.nodes if node.name in names]
 
 
 def _used_by_guest(cluster: Cluster, vmid: str) -> Iterator[str]:
@@ -89,8 +83,7 @@ def with_suspect_evidence(cluster: Cluster, findings: Sequence[Finding]) -> tupl
 
 def _target_errors(cluster: Cluster, failure: Failure) -> Iterator[str]:
     for node in _nodes(cluster, failure.nodes[1:]) if failure.kind is ObjectKind.LOGIN else ():
-        seen = node.get(SSH_JOURNAL)
-        if error := first_specific_error(seen.or_else(()) if seen else ()):
+        if error := first_specific_error(node[SSH_JOURNAL].or_else(())):
             yield f"journal of sshd on {node.name}: {error}"
 
 
