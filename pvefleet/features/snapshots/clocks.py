@@ -36,7 +36,7 @@ def prune_clock(cluster: Cluster, node: str, started: int) -> PruneClock | None:
 
     *started* is the time of the command by the workstation's clock. If *node* was not read, the others stand in for it.
     """
-    machines = {member.name: member.machine.value for member in cluster.responding_nodes if member.machine.or_none}
+    machines = cluster.machines
     if not machines:
         return None
     times = {name: _on_node(started, machine) for name, machine in machines.items()}
@@ -55,7 +55,7 @@ def _on_node(started: int, machine: Machine) -> float:
 
 def unread_clock_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding if no node's clock was read. Nothing is pruned then, which must not look like success."""
-    if not any(node.machine.or_none for node in cluster.responding_nodes):
+    if not cluster.machines:
         yield REQUIRED_SOURCE_UNREAD.finding(
             "machine", "the plan depends on the nodes' clocks, which could not be read"
         )

@@ -12,7 +12,6 @@ from parsers.guest_conf import GuestConf, GuestSnapshot
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guests import BACKUP_SNAPSHOT_LEFT, SNAPSHOT_TREE_BROKEN, SNAPSHOTS_DATED_IN_FUTURE
 from pvefleet.core.node_runtime.allow_list.lines import without_digits
-from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES
 from pvefleet.features.guests.listing import match_guests
 from pvefleet.features.guests.selector import Selector
 from pvefleet.features.reporting.fields import common_fields
@@ -45,7 +44,7 @@ _LAST_SECOND = 253_402_300_799
 def snapshot_list(cluster: Cluster, selector: Selector, on: Sequence[str] = ()) -> SnapshotListReport:
     """Return the report of ``snapshot.list``."""
     chosen = match_guests(cluster, selector, on)
-    now = int(datetime.fromisoformat(cluster.taken_at).timestamp())
+    now = cluster.polled_at
     sizes = _sizes(cluster)
     guests = tuple(guest_snapshots(guest, now, sizes.get((guest.node, guest.vmid), {})) for guest in chosen.guests)
     snapshots = [snapshot for guest in guests for snapshot in guest.snapshots or ()]
@@ -67,7 +66,7 @@ def _sizes(cluster: Cluster) -> Mapping[tuple[str, int], Mapping[str, int]]:
     """Return the disk space that each snapshot uses, keyed by node and VMID and then by snapshot name."""
     sizes: dict[tuple[str, int], dict[str, int]] = {}
     for node in cluster.responding_nodes:
-        for full_name, size in node[SNAPSHOT_SIZES].or_else({}).items():
+        for full_name, size in node.zfs_snapshot_sizes.or_else({}).items():
             match = _VOLUME.search(full_name)
             if match is not None:
                 names = sizes.setdefault((node.name, int(match[1])), {})

@@ -10,8 +10,6 @@ from itertools import filterfalse
 
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.core.storage.types import is_local_zfs
-from pvefleet.facts.storage.volumes import VOLUMES
-from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES
 from pvefleet.features.guests.listing import match_guests
 from pvefleet.features.guests.replicas.lost_disks import guests_without_disks, lost_disk_findings
 from pvefleet.features.guests.replicas.snapshot_disks import (
@@ -85,10 +83,7 @@ def find_orphans(cluster: Cluster, selector: Selector, on: Sequence[str] = ()) -
     unread = tuple(unread_storage_findings(cluster, chosen.guests, on, everywhere=everywhere))
     unread_storages = {finding.subject for finding in unread}
     orphans = [with_command(cluster, candidate, unread_storages) for candidate in found]
-    read = {
-        *pools_by_node(cluster),
-        *(node.name for node in cluster.responding_nodes if node[VOLUMES].is_read),
-    }
+    read = {*pools_by_node(cluster), *cluster.answers(lambda node: node.volume_listings)}
     disk_findings = lost_disk_findings(cluster.replication, lost.values(), {})
     shared = common_fields(
         cluster, (*chosen.findings, *disk_findings, *unread), nodes_read=len(read), unparsable=chosen.unparsable
@@ -208,7 +203,8 @@ def _ram_orphans(
                 if volume.partition(":")[0] in storages
             }:
                 continue
-            orphan = Orphan(kind, node, vmid, dataset, name, _size(cluster, node, dataset), command="")
+            size = cluster.node(node).zfs_snapshot_sizes.or_else({}).get(dataset)
+            orphan = Orphan(kind, node, vmid, dataset, name, size, command="")
             doubt = _backup_doubt(cluster, vmid, dataset, [taken.name for taken in pool.snapshots.get(dataset, ())])
             yield doubt.applied_to(_candidate(cluster, orphan, dataset))
 
@@ -230,7 +226,8 @@ def _kind(name: str, replication: ReplicationView) -> OrphanKind | None:
 def _snapshot_candidate(cluster: Cluster, kind: OrphanKind, place: GuestLocation, dataset: str, name: str) -> Candidate:
     node, vmid = place
     full = f"{dataset}@{name}"
-    return _candidate(cluster, Orphan(kind, node, vmid, dataset, name, _size(cluster, node, full), command=""), full)
+    size = cluster.node(node).zfs_snapshot_sizes.or_else({}).get(full)
+    return _candidate(cluster, Orphan(kind, node, vmid, dataset, name, size, command=""), full)
 
 
 def _candidate(cluster: Cluster, orphan: Orphan, destroyed: str) -> Candidate:
@@ -251,8 +248,3 @@ def _storages_of(cluster: Cluster, dataset: str) -> tuple[str, ...]:
 
 def _list_command(dataset: str) -> str:
     return f"zfs list -r -t all -o name,used,creation {shlex.quote(dataset)}"
-
-
-def _size(cluster: Cluster, node: str, name: str) -> int | None:
-    sizes = next(node_facts.get(SNAPSHOT_SIZES) for node_facts in cluster.responding_nodes if node_facts.name == node)
-    return sizes.or_else({}).get(name) if sizes else None

@@ -20,7 +20,6 @@ from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.guests.volume_snapshots import is_snapshot_listed
 from pvefleet.features.snapshots.saved_ram import can_save_ram
 from pvefleet.features.snapshots.sources.qemu_versions import QEMU_VERSIONS
-from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.nodes.releases import dotted
@@ -155,8 +154,7 @@ def _is_live_chain(cluster: Cluster, guest: Guest, volume: str) -> bool:
 def _chain_obstacle(cluster: Cluster, guest: Guest, key: str, volume: str) -> Obstacle | None:
     if guest.conf is None or not _is_live_chain(cluster, guest, volume):
         return None
-    node = cluster.responding_node(guest.node)
-    qemu = seen.or_none if node and (seen := node.get(QEMU_VERSIONS)) else None
+    qemu = cluster.node(guest.node)[QEMU_VERSIONS].or_none
     machine = (qemu.running.get(guest.vmid) if qemu else None) or pinned_version(guest.conf.get("machine") or "")
     if machine is None or machine >= _LIVE_CHAINS_SINCE:
         return None
@@ -177,14 +175,9 @@ def _shut_down(guest: Guest) -> NextStep:
     return pvefleet_step(f"Shut down VM {guest.vmid} first", TaskCall("guest.shutdown", guest.vmid))
 
 
-@cached_per_facts
-def _replicated_guests(cluster: Cluster) -> frozenset[int]:
-    return frozenset(job.guest for job in cluster.replication.jobs)
-
-
 def _replication_obstacle(cluster: Cluster, guest: Guest, storages: NodeStorages) -> Obstacle | None:
     """Return why Proxmox VE cannot list the guest's replicated volumes, which it does before every deletion."""
-    if guest.conf is None or guest.vmid not in _replicated_guests(cluster):
+    if guest.conf is None or not cluster.replication.jobs_of(guest.vmid):
         return None
     for volume in replicated_volumes(guest.vmid, guest.conf, storages.defined):
         if volume.missing_storage and not volume.excluded:

@@ -13,7 +13,6 @@ from pvefleet.core.findings.snapshots import FREE_SPACE_UNKNOWN, ROLLBACK_IMPOSS
 from pvefleet.core.storage.operations import rollback_bytes
 from pvefleet.features.guests.replicas.state import bytes_of
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
-from pvefleet.features.guests.volume_snapshots import storage_listings
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.replicas.volumes import first_volume, is_volume, split_properties
@@ -29,7 +28,7 @@ def rollback_space_findings(
     The snapshots in *deleted_first* release their volumes before the rollback.
     """
     storages, name = cluster.storages.value, f"{TYPE_LABELS[guest.type]} {guest.vmid}"
-    free = {listing.storage: listing.free_bytes for listing in storage_listings(cluster, guest.node)}
+    free = {listing.storage: listing.free_bytes for listing in cluster.node(guest.node).volume_listings.or_else(())}
     deleted = [other for other in (guest.conf.snapshots if guest.conf else ()) if other.name in deleted_first]
     for storage in storages.values():
         # qm waits until each old volume is wiped and removed, so only one disk needs the space at a time.

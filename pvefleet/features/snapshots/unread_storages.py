@@ -6,7 +6,7 @@ an unmounted file system is empty. A listing therefore counts only if it has the
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from parsers.guest_conf import GuestSnapshot
 from pvefleet.core.finding import Finding
@@ -14,12 +14,10 @@ from pvefleet.core.findings.guests import STORAGE_SNAPSHOTS_UNREAD
 from pvefleet.core.storage.operations import has_listed_snapshots, may_have_snapshots
 from pvefleet.core.storage.types import is_local_zfs
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.features.guests.storages import volumes_of
-from pvefleet.features.guests.volume_snapshots import storage_listings
 from pvefleet.features.guests.volume_users import disk_name
-from pvefleet.model.cached_per_facts import cached_per_facts
+from pvefleet.features.snapshots.volume_orphans import complete_listings
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 
@@ -39,7 +37,7 @@ def unread_storage_findings(
             expected |= {(guest.node, storage, volume) for storage, volume in volumes}
     for node in nodes.intersection(on or nodes) if everywhere else ():
         storages = (
-            *(listing.storage for listing in storage_listings(cluster, node)),
+            *(listing.storage for listing in cluster.node(node).volume_listings.or_else(())),
             *unread_zfs_storages(cluster, node),
         )
         expected |= {(node, storage, "") for storage in storages}
@@ -60,16 +58,10 @@ def unread_volume_findings(cluster: Cluster, guest: Guest, snapshot: GuestSnapsh
 def unread_zfs_storages(cluster: Cluster, name: str) -> tuple[str, ...]:
     """Return the ZFS storages that are enabled on a responding node but were not listed, if the node has ZFS."""
     node = cluster.node(name)
-    if node.lacks_zfs or not node.has(ZFS):
+    if node.lacks_zfs or not node.zfs_datasets.was_polled:
         return ()
-    return tuple(
-        storage.id
-        for storage in cluster.storages.or_else({}).values()
-        if is_local_zfs(storage)
-        and not storage.disabled
-        and (not storage.nodes or node.pve_name in storage.nodes)
-        and _why_unread(cluster, name, storage.id, "")
-    )
+    enabled = (storage.id for storage in cluster.storages_on(node) if is_local_zfs(storage) and not storage.disabled)
+    return tuple(storage for storage in enabled if _why_unread(cluster, name, storage, ""))
 
 
 def _findings(cluster: Cluster, expected: Iterable[tuple[str, str, str]]) -> Iterator[Finding]:
@@ -92,27 +84,12 @@ def _why_unread(cluster: Cluster, node: str, storage_id: str, volume: str) -> st
         pool, root = pools_by_node(cluster).get(node), storage.get("pool")
         if pool is None:
             # An offline copy has no ZFS facts. The report says that no disks were read, which is not a storage fault.
-            zfs = next(member.get(ZFS) for member in cluster.responding_nodes if member.name == node)
-            return (
-                ""
-                if zfs is None or zfs.datasets.kind is ProblemKind.NOT_READ
-                else "the ZFS datasets could not be listed"
-            )
+            is_skipped = cluster.node(node).zfs_datasets.kind is ProblemKind.NOT_READ
+            return "" if is_skipped else "the ZFS datasets could not be listed"
         return "" if root in pool.datasets else f"{root} is not listed; its pool may be suspended or not imported"
-    disks = _listed_disks(cluster).get((node, storage_id))
-    if disks is None:
+    contents = complete_listings(cluster).get(node, {}).get(storage_id)
+    if contents is None:
         return "the volumes could not be listed"
-    if volume and disk_name(volume) not in disks:
+    if volume and disk_name(volume) not in contents.disks:
         return f"{volume} is not listed; the storage is unmounted or inactive, or the volume was deleted"
     return ""
-
-
-@cached_per_facts
-def _listed_disks(cluster: Cluster) -> Mapping[tuple[str, str], frozenset[str]]:
-    """Return the disks in each complete listing, by node and storage."""
-    return {
-        (node.name, listing.storage): frozenset(map(disk_name, listing.names))
-        for node in cluster.responding_nodes
-        for listing in storage_listings(cluster, node.name)
-        if listing.complete
-    }

@@ -19,7 +19,6 @@ from pvefleet.features.guests.volume_snapshots import (
     listed_places,
     listed_snapshots,
     ram_states,
-    storage_listings,
 )
 from pvefleet.features.guests.volume_users import disk_name, search_command, users_of
 from pvefleet.features.snapshots.orphan_proof import IN_VOLUME_CHAIN, Candidate, missing_on_disk
@@ -33,7 +32,7 @@ _FOREIGN_USER = "a host outside the cluster may use the shared storage {}"
 
 
 @dataclass(frozen=True, slots=True)
-class _Contents:
+class Contents:
     """The disks and snapshots in a complete listing of a storage."""
 
     type: str
@@ -65,7 +64,7 @@ def volumes_missing_snapshot(cluster: Cluster, guest: Guest, snapshot: GuestSnap
 
     If the VOLUMES section was not read, nothing is known to be missing and the result is empty.
     """
-    contents = _contents(cluster).get(guest.node)
+    contents = complete_listings(cluster).get(guest.node)
     if not contents:
         return ()
     return tuple(
@@ -91,12 +90,12 @@ def missing_guest_orphans(cluster: Cluster, on: Sequence[str]) -> Iterator[Candi
 
 
 @cached_per_facts
-def _contents(cluster: Cluster) -> Mapping[str, Mapping[str, _Contents]]:
+def complete_listings(cluster: Cluster) -> Mapping[str, Mapping[str, Contents]]:
     """Return the contents of each complete listing, by node and storage."""
     return {
         node.name: {
-            listing.storage: _Contents(listing.type, frozenset(map(disk_name, listing.names)), listed_places(listing))
-            for listing in storage_listings(cluster, node.name)
+            listing.storage: Contents(listing.type, frozenset(map(disk_name, listing.names)), listed_places(listing))
+            for listing in node.volume_listings.or_else(())
             if listing.complete
         }
         for node in cluster.responding_nodes
@@ -159,7 +158,9 @@ def _without_aliases(cluster: Cluster, node: str) -> list[StorageVolumes]:
 
     That is the storage on which a guest uses the volume. Older recordings also list thin volumes for a thick storage.
     """
-    listings = sorted(storage_listings(cluster, node), key=lambda listing: _backend(listing) is not Backend.LVM_THIN)
+    listings = sorted(
+        cluster.node(node).volume_listings.or_else(()), key=lambda listing: _backend(listing) is not Backend.LVM_THIN
+    )
     identities = {listing.storage: _identities(cluster, listing) for listing in listings}
     owners: dict[tuple[str, str], str] = {}
     for storage, by_name in identities.items():
