@@ -27,8 +27,7 @@ from pvefleet.core.findings.joining import NODE_REINSTALLED, NODE_SEPARATED
 from pvefleet.core.formatting import count, selector_for
 from pvefleet.core.node_runtime.allow_list.lines import without_digits
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.facts.observation import ProblemKind, Seen, polled
 from pvefleet.features.guests.locks.findings import lock_findings
 from pvefleet.features.guests.selector import Selection
 from pvefleet.model.cluster import Cluster
@@ -131,8 +130,8 @@ def _keep_only_instance(stop: Sequence[str]) -> Fix:
 
 def _stop_command(cluster: Cluster, vmid: int, name: str) -> tuple[str, ...]:
     """Return a command that stops a guest even if the node lacks its configuration, unlike ``qm`` and ``pct``."""
-    processes = next((node.guest_processes for node in cluster.responding_nodes if node.name == name), None)
-    if processes and processes.or_none and vmid in processes.value.containers:
+    processes = cluster.node(name).guest_processes.or_none
+    if processes and vmid in processes.containers:
         return "lxc-stop", "-n", str(vmid)
     return "systemctl", "stop", f"{vmid}.scope"
 
@@ -273,13 +272,5 @@ def _numbers(vmids: Sequence[int]) -> str:
     return f"{shown} and {len(vmids) - _MAX_LISTED} more" if len(vmids) > _MAX_LISTED else shown
 
 
-def _observations(node: ClusterNode) -> Iterator[Seen[Any]]:
-    if node.has(GUESTS):
-        yield node.local_guests
-    if node.has(GUEST_CONFIGS):
-        yield from (
-            node[GUEST_CONFIGS].files,
-            node[GUEST_CONFIGS].pools,
-            node[GUEST_CONFIGS].ha,
-            node.running_tasks,
-        )
+def _observations(node: ClusterNode) -> list[Seen[Any]]:
+    return polled(node.local_guests, node.config_files, node.guest_pools, node.ha_resources, node.running_tasks)

@@ -5,9 +5,9 @@ HA's own status forgets the node, and the black box keeps it only until the node
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 
-from pvefleet.facts.pve.ha import HA_RECOVERIES, HaFailover
+from pvefleet.facts.pve.ha import HA_RECOVERIES
 from pvefleet.features.guests import owed
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.node_selection import NodeLoads, balancing_nodes, placement_constraints
@@ -20,7 +20,7 @@ READS = frozenset({HA_RECOVERIES})
 
 def recovered_guests(cluster: Cluster) -> Iterator[tuple[int, str]]:
     """Yield each guest that is still where a recovery has put it, with its former node, unless HA decides its place."""
-    if not (recoveries := _last_recoveries(cluster)):
+    if not (recoveries := cluster.last_ha_recoveries):
         return
     ha, view = cluster.ha, cluster.replication
     names = cluster.names.inventory_names
@@ -45,13 +45,6 @@ def recovered_guests(cluster: Cluster) -> Iterator[tuple[int, str]]:
         is_free = vmid not in moving and _rules_prefer(ha, sid, home)
         if is_free and not owed.may_have_migrated(cluster, vmid, owner, since=recovery.at):
             yield vmid, home
-
-
-def _last_recoveries(cluster: Cluster) -> Mapping[str, HaFailover]:
-    """Return the newest recovery of each resource. Any node may have been the master."""
-    journals = (node[HA_RECOVERIES].or_else(()) for node in cluster.responding_nodes)
-    recoveries = sorted((recovery for journal in journals for recovery in journal), key=lambda recovery: recovery.at)
-    return {recovery.sid: recovery for recovery in recoveries}
 
 
 def _rules_prefer(ha: HaModel, sid: str, node: str) -> bool:

@@ -11,9 +11,7 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.machine_states import MACHINE_STATES
-from pvefleet.facts.observation import observations_in
+from pvefleet.facts.observation import polled
 from pvefleet.features.guests.findings import (
     guest_findings,
     has_unparsable_output,
@@ -113,13 +111,9 @@ def match_guests(
 def unread_guest_list(cluster: Cluster, error: type[Refused] = Refused) -> Refused:
     """Return the *error* for a selector that matches nothing because no node has returned the list of guests."""
     sources = (
-        (node, seen)
-        for node in cluster.responding_nodes
-        for seen in (node.has(GUEST_CONFIGS) and node[GUEST_CONFIGS].files, node.known_guests)
+        (node, seen) for node in cluster.responding_nodes for seen in polled(node.config_files, node.known_guests)
     )
-    causes = (
-        f"{seen.source} on {node.name}: {seen.problem.message}" for node, seen in sources if seen and seen.problem
-    )
+    causes = (f"{seen.source} on {node.name}: {seen.problem.message}" for node, seen in sources if seen.problem)
     message = f"the guest list could not be read: {next(causes, 'no cluster member has returned it')}"
     if cluster.is_config_only:
         return error(message, hint="the guests are in /etc/pve/nodes; copy /etc/pve with cp -r")
@@ -164,7 +158,7 @@ def guest_list(cluster: Cluster, selector: Selector, on: Sequence[str] = ()) -> 
     unread = (
         finding
         for node in cluster.responding_nodes
-        for finding in unread_source_findings(node, observations_in(node.get(MACHINE_STATES)))
+        for finding in unread_source_findings(node, polled(node.guest_states))
     )
     findings = (*chosen.findings, *real_state_findings(cluster, only=listed), *unread, *last_seen_findings(cluster))
     return GuestListReport(

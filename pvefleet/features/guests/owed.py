@@ -10,7 +10,7 @@ them in the status (:mod:`pvefleet.model.runs.last_shutdown`). That command reco
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import TypeVar
 
 from pvefleet.facts.agent.boot_records import TASK_HISTORY, TaskHistory
@@ -20,13 +20,13 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.owed_starts import OWED_STARTS, OwedStart
 from pvefleet.facts.host.machine import Machine
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection
 from pvefleet.features.guests.backup.hold_program import REPLACING_HOLDER
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.guests.identity import identity_of, is_another_guest
+from pvefleet.model.node import ClusterNode
 
 READS = frozenset({HELD_GUESTS, OWED_STARTS, GUESTS, GUEST_CONFIGS, TASK_HISTORY})
 """Without the last two, a reused VMID or a guest that has run in the meantime is not recognized."""
@@ -36,7 +36,6 @@ WITHOUT_CONFIG = "no-configuration"
 
 _START_TASKS = ("qmstart", "vzstart")
 _STOP_TASKS = ("qmstop", "qmshutdown", "vzstop", "vzshutdown")
-_MIGRATION_TASKS = ("qmigrate", "vzmigrate")
 _T = TypeVar("_T")
 
 
@@ -52,7 +51,7 @@ def owed_guests(cluster: Cluster) -> Seen[Mapping[int, HeldGuest | OwedStart]]:
 @cached_per_facts
 def held_guests(cluster: Cluster) -> Seen[Mapping[int, HeldGuest]]:
     """Return the held guests by VMID."""
-    recorded = _record(cluster, HELD_GUESTS)
+    recorded = _record(cluster, lambda node: node.held_guests)
     if not recorded.or_none:
         return recorded
     ended = ended_holds(cluster)
@@ -62,13 +61,13 @@ def held_guests(cluster: Cluster) -> Seen[Mapping[int, HeldGuest]]:
 @cached_per_facts
 def ended_holds(cluster: Cluster) -> Mapping[int, HeldGuest]:
     """Return the recorded holds whose guest is gone. The guest of an unfinished restore is still expected."""
-    holds = _record(cluster, HELD_GUESTS).or_else({})
+    holds = _record(cluster, lambda node: node.held_guests).or_else({})
     return {vmid: hold for vmid, hold in holds.items() if hold.by != REPLACING_HOLDER and _is_gone(cluster, hold)}
 
 
 def recorded_starts(cluster: Cluster) -> Seen[Mapping[int, OwedStart]]:
     """Return the record of starts, including the starts that are no longer owed."""
-    record = _record(cluster, OWED_STARTS)
+    record = _record(cluster, lambda node: node.owed_starts)
     if not record.is_read:
         return record
     return record.with_value({vmid: start for vmid, start in record.value.items() if start.is_start})
@@ -97,15 +96,16 @@ def owed_starts(cluster: Cluster) -> Seen[Mapping[int, OwedStart]]:
 @cached_per_facts
 def owed_failbacks(cluster: Cluster) -> Mapping[int, str]:
     """Return the former node of each guest that a failover or a restore has moved. A migration ends the failback."""
-    moved = [entry for entry in _record(cluster, OWED_STARTS).or_else({}).values() if entry.home != entry.target]
+    entries = _record(cluster, lambda node: node.owed_starts).or_else({}).values()
+    moved = [entry for entry in entries if entry.home != entry.target]
     if not moved:
         return {}
     names = cluster.names.inventory_names
-    guests, migrated = with_advice_facts(cluster).guests_by_vmid, _last_migrations(cluster)
+    guests = with_advice_facts(cluster).guests_by_vmid
     found = {}
     for entry in moved:
         is_on_target = entry.vmid in guests and guests[entry.vmid].node == names.get(entry.target)
-        has_migrated = migrated.get(str(entry.vmid), 0) > entry.since
+        has_migrated = _has_migrated(cluster, entry.vmid, since=entry.since)
         if entry.home in names and is_on_target and not (has_migrated or _is_gone(cluster, entry)):
             found[entry.vmid] = names[entry.home]
     return found
@@ -113,7 +113,7 @@ def owed_failbacks(cluster: Cluster) -> Mapping[int, str]:
 
 def was_restored_from(cluster: Cluster, vmid: int, node: str) -> bool:
     """Check that the guest was restored elsewhere while its *node* was down, even if it has migrated since."""
-    entry = _record(cluster, OWED_STARTS).or_else({}).get(vmid)
+    entry = _record(cluster, lambda node: node.owed_starts).or_else({}).get(vmid)
     if entry is None or not entry.is_restored:
         return False
     return cluster.names.cluster_names.get(node) == entry.home and not _is_gone(cluster, entry)
@@ -121,20 +121,19 @@ def was_restored_from(cluster: Cluster, vmid: int, node: str) -> bool:
 
 def left_volumes(cluster: Cluster, vmid: int, node: str) -> tuple[str, ...]:
     """Return the IDs of the local volumes that such a guest had on *node*."""
-    return _record(cluster, OWED_STARTS).value[vmid].volumes if was_restored_from(cluster, vmid, node) else ()
+    record = _record(cluster, lambda member: member.owed_starts)
+    return record.value[vmid].volumes if was_restored_from(cluster, vmid, node) else ()
 
 
 def may_have_migrated(cluster: Cluster, vmid: int, node: str, *, since: float) -> bool:
     """Check that the guest has migrated after *since*, or that the task history of its *node* cannot rule that out."""
     is_known = any(name == node and history.complete_since <= since for name, _, history in _task_histories(cluster))
-    return not is_known or _last_migrations(cluster).get(str(vmid), 0) > since
+    return not is_known or _has_migrated(cluster, vmid, since=since)
 
 
-@cached_per_facts
-def _last_migrations(cluster: Cluster) -> Mapping[str, int]:
-    tasks = (task for _, _, history in _task_histories(cluster) for task in history.tasks)
-    migrations = (task.upid for task in tasks if task.succeeded and task.upid.type in _MIGRATION_TASKS)
-    return {upid.id: upid.starttime for upid in sorted(migrations, key=lambda upid: upid.starttime)}
+def _has_migrated(cluster: Cluster, vmid: int, *, since: float) -> bool:
+    migration = with_advice_facts(cluster).last_migrations.get(str(vmid))
+    return migration is not None and migration.upid.starttime > since
 
 
 def may_have_run(cluster: Cluster, start: OwedStart) -> bool:
@@ -161,11 +160,11 @@ def stopped_after_start(cluster: Cluster, since: Mapping[str, float]) -> frozens
     return frozenset(int(vmid) for vmid in stopped if vmid.isdecimal())
 
 
-def _record(cluster: Cluster, section: ParsedSection[Seen[_T]]) -> Seen[_T]:
+def _record(cluster: Cluster, question: Callable[[ClusterNode], Seen[_T]]) -> Seen[_T]:
     """Return a record in /etc/pve. Without quorum, any member's copy is used."""
     # A host that is not a member yet has an empty record of its own.
     members = [node for node in cluster.responding_nodes if node.conf_cluster_file.or_none]
-    copies = [node[section] for node in cluster.quorate_nodes or members or cluster.responding_nodes]
+    copies = [question(node) for node in cluster.quorate_nodes or members or cluster.responding_nodes]
     unread: Seen[_T] = copies[0] if copies else Seen.derived("/etc/pve", None)
     return next((copy for copy in copies if copy.is_read), unread)
 
@@ -182,7 +181,7 @@ def _is_gone(cluster: Cluster, record: HeldGuest | OwedStart) -> bool:
 def _stays_off(cluster: Cluster, start: OwedStart) -> bool:
     """Return whether a guest that had no configuration has one now, which does not ask for a start."""
     guest = with_advice_facts(cluster).guests_by_vmid.get(start.vmid) if start.event == WITHOUT_CONFIG else None
-    return guest is not None and guest.conf is not None and (guest.conf.get("onboot") != "1" or guest.is_template)
+    return guest is not None and guest.starts_at_boot.is_no
 
 
 def _is_past(cluster: Cluster, start: OwedStart) -> bool:
@@ -217,6 +216,5 @@ def _last_known_runs(cluster: Cluster) -> Mapping[str, int]:
 def _task_histories(cluster: Cluster) -> Iterator[tuple[str, Machine, TaskHistory]]:
     """Yield the name, the clock and the tasks of each node for which they were read."""
     for node in with_advice_facts(cluster).responding_nodes:
-        machine, seen = node.machine.or_none, node.get(TASK_HISTORY)
-        if machine and seen and seen.or_none:
-            yield node.name, machine, seen.value
+        if node.machine.is_read and node.task_history.is_read:
+            yield node.name, node.machine.value, node.task_history.value

@@ -101,7 +101,7 @@ def _step(
 
 
 def _are_recorded(cluster: Cluster, *, node: str, vmids: Sequence[int], event: str) -> Verdict:
-    starts = cluster.node(node)[OWED_STARTS].or_none
+    starts = cluster.node(node).owed_starts.or_none
     if starts is None:
         return _UNREAD
     pending = [vmid for vmid in vmids if vmid not in starts or starts[vmid].event != event]
@@ -109,7 +109,7 @@ def _are_recorded(cluster: Cluster, *, node: str, vmids: Sequence[int], event: s
 
 
 def _is_restore_recorded(cluster: Cluster, *, node: str, vmid: int, home: str, event: str) -> Verdict:
-    starts = cluster.node(node)[OWED_STARTS].or_none
+    starts = cluster.node(node).owed_starts.or_none
     if starts is None:
         return _UNREAD
     entry = starts.get(vmid)
@@ -118,7 +118,7 @@ def _is_restore_recorded(cluster: Cluster, *, node: str, vmid: int, home: str, e
 
 
 def _are_forgotten(cluster: Cluster, *, node: str, vmids: Sequence[int], with_failback: bool = False) -> Verdict:
-    starts = cluster.node(node)[OWED_STARTS].or_none
+    starts = cluster.node(node).owed_starts.or_none
     if starts is None:
         return _UNREAD
     pending = [vmid for vmid in vmids if vmid in starts and (with_failback or starts[vmid].is_start)]

@@ -78,7 +78,7 @@ def current_providers(cluster: Cluster) -> Providers:
 def find_providers(cluster: Cluster, guests: Iterable[Guest]) -> Providers:
     """Return the providers among the nodes and *guests*."""
     candidates = ((Provider(guest.node, guest.vmid), guest.conf) for guest in guests if guest.conf)
-    tables = (node[NEIGHBORS].or_else({}) for node in cluster.responding_nodes)
+    tables = (node.neighbor_table.or_else({}) for node in cluster.responding_nodes)
     hosts = HostIndex(_node_hosts(cluster), candidates, {entry for table in tables for entry in table.items()})
     storages = cluster.storages.or_else({})
     record = cluster.corosync_conf
@@ -93,7 +93,7 @@ def find_providers(cluster: Cluster, guests: Iterable[Guest]) -> Providers:
 def _is_in_service(guest: Guest) -> bool:
     if guest.conf is None or guest.is_template or guest.outside is not None:
         return False
-    return guest.state is not GuestState.STOPPED or guest.ha_managed.is_yes or guest.conf.get("onboot") == "1"
+    return guest.state is not GuestState.STOPPED or guest.ha_managed.is_yes or guest.starts_at_boot.is_yes
 
 
 def _node_hosts(cluster: Cluster) -> dict[str, set[str]]:
@@ -101,7 +101,7 @@ def _node_hosts(cluster: Cluster) -> dict[str, set[str]]:
     hosts = {peer.name: {peer.name, *(address for _, address in peer.addresses)} for peer in cluster.membership.peers}
     names = cluster.names
     for node in cluster.nodes:
-        networks = node[TRANSFER_NETWORKS].or_none
+        networks = node.transfer_networks.or_none
         hosts.setdefault(node.name, set()).update((node.pve_name, *(networks.addresses if networks else ())))
     members = next((node.members.value for node in cluster.responding_nodes if node.members.or_none), None)
     for member in members.nodes if members else ():

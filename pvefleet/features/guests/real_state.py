@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from pvefleet.facts.guests.machine_states import BUSY, MACHINE_STATES, RUNNING, MachineState
+from pvefleet.facts.guests.machine_states import BUSY, RUNNING, MachineState
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 
 
 def machine_state(cluster: Cluster, node: str, vmid: int) -> MachineState | None:
     """Return QEMU's state of a VM on *node*; None if the VM has no process there or MACHINE_STATES was not read."""
-    states = cluster.node(node)[MACHINE_STATES].or_none
+    states = cluster.node(node).guest_states.or_none
     return states.vms.get(vmid) if states else None
 
 

@@ -21,31 +21,26 @@ from pvefleet.core.findings.guests import (
 )
 from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import (
     BUSY,
     FROZEN,
     IO_ERROR,
-    MACHINE_STATES,
     UNRESPONSIVE,
     FailedStart,
     MachineState,
     MachineStates,
 )
-from pvefleet.facts.guests.tasks import GUEST_TASKS
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
+from pvefleet.model.ha.state import is_wanted_by_ha
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.runs.last_shutdown import is_start_pending
 
 _CRASHED = frozenset({"internal-error", "guest-panicked", "watchdog"})
 _CHANGING_TASKS = frozenset({"qmstart", "qmigrate", "qmsnapshot", "qmdelsnapshot", "qmrollback", "qmsuspend", "qmstop"})
 """Tasks during which QEMU may not answer for a while."""
-_HA_STARTED = (None, "started", "enabled")
 _IO_STATUS = {"nospace": "no space left", "failed": "I/O failed"}
 _PROCESS_STATES = {"T": "is stopped by a signal", "t": "is stopped by a debugger", "D": "is blocked in I/O"}
 _RESTART = (*VM_CRASHED.fix, pvefleet_step("Then start the VM", TaskCall("guest.start {subject}")))
@@ -63,21 +58,20 @@ _START_AFTER_JOIN = (
 def real_state_findings(cluster: Cluster, only: Collection[tuple[str, int]] | None = None) -> Iterator[Finding]:
     """Yield the findings about all guests, or *only* about these, each given as its node and its VMID."""
     for node in cluster.responding_nodes:
-        seen = node.get(MACHINE_STATES)
-        processes = node.guest_processes.or_none
-        if seen is None or not seen.is_read:
+        states, processes = node.guest_states.or_none, node.guest_processes.or_none
+        if states is None:
             continue
         # The PID in a stale PID file may belong to another process by now.
         vms = {
             vmid: vm
-            for vmid, vm in sorted(seen.value.vms.items())
+            for vmid, vm in sorted(states.vms.items())
             if (only is None or (node.name, vmid) in only)
             and (vmid in processes.vms if processes else vm.status != UNRESPONSIVE)
         }
         yield from _io_error_findings(node.name, vms)
         yield from _halted_findings(node.name, vms)
         yield from _unanswered_findings(node.name, vms)
-        for start in _failed_onboot_starts(node, seen.value):
+        for start in _failed_onboot_starts(node, states):
             if only is None or (node.name, start.vmid) in only:
                 yield _failed_start_finding(with_advice_facts(cluster), node.name, start)
 
@@ -116,7 +110,7 @@ def _failed_start_finding(cluster: Cluster, node: str, start: FailedStart) -> Fi
 
 def _failed_start_times(cluster: Cluster, node: str, vmid: int) -> list[float]:
     """Return when each start of the guest has failed since its last successful start."""
-    recent, times = cluster.node(node)[GUEST_TASKS].or_none, list[float]()
+    recent, times = cluster.node(node).recent_guest_tasks.or_none, list[float]()
     for task in recent.tasks if recent else ():
         if task.vmid == vmid and task.ended_at and task.type in ("qmstart", "vzstart"):
             times = [*times, task.ended_at] if task.errors else []
@@ -129,13 +123,12 @@ def missed_onboot_findings(cluster: Cluster, explained: Collection[int] = ()) ->
     The guests in *explained* have a finding that must be fixed first. So have lost quorum and a cluster shutdown.
     """
     for node in cluster.responding_nodes:
-        seen, resources = node.get(MACHINE_STATES), ha_resources(node)
-        states, processes = seen.or_none if seen else None, node.guest_processes
-        if not (states and states.missed_guests and processes and processes.or_none) or resources is None:
+        states, resources = node.guest_states.or_none, ha_resources(node)
+        if not (states and states.missed_guests and node.guest_processes.is_read) or resources is None:
             continue
         if is_start_pending(cluster) or not is_pmxcfs_writable(cluster, node=node.name).met:
             continue
-        exempt = {*explained, *held_guests(cluster).value, *_running_guests(cluster)}
+        exempt = {*explained, *held_guests(cluster).value, *cluster.running_vmids}
         exempt.update(resource.vmid for resource in resources)
         exempt.update(start.vmid for start in states.failed_starts)
         if vmids := [vmid for vmid in states.missed_guests if vmid not in exempt]:
@@ -149,13 +142,8 @@ def missed_onboot_findings(cluster: Cluster, explained: Collection[int] = ()) ->
 
 def ha_resources(node: ClusterNode) -> Sequence[HaResource] | None:
     """Return the HA resources according to a node, from HA or else GUEST_CONFIGS; None if they are unknown."""
-    ha_files = node[HA].files.or_none
-    return ha_files.resources.or_none if ha_files else node[GUEST_CONFIGS].ha.or_none
-
-
-def _running_guests(cluster: Cluster) -> set[int]:
-    processes = (node.guest_processes.or_none for node in cluster.responding_nodes if node.has(GUESTS))
-    return {vmid for found in processes if found for vmid in found.running}
+    ha_files = node.ha_files.or_none
+    return ha_files.resources.or_none if ha_files else node.ha_resources.or_none
 
 
 def stopped_ha_guest_findings(cluster: Cluster) -> Iterator[Finding]:
@@ -167,13 +155,13 @@ def stopped_ha_guest_findings(cluster: Cluster) -> Iterator[Finding]:
     if not (ha.quorate and ha.has_active_master and ha.manager) or ha.manager.disarm:
         return
     read = {node.name for node in cluster.responding_nodes if node.guest_processes.or_none}
-    running = _running_guests(cluster)
+    running = cluster.running_vmids
     working = {lrm.name for lrm in ha.lrms if lrm.quorate and lrm.is_fresh and lrm.name in read}
     for sid, resource in ha.resources.or_else({}).items():
         service, owner = ha.services.get(sid), ha.owner(resource.vmid)
         if not (service and owner) or owner[0] != service.node or service.node not in working:
             continue
-        is_started = resource.state in _HA_STARTED and service.state == "started" and service.running
+        is_started = is_wanted_by_ha(resource) and service.state == "started" and service.running
         if is_started and resource.vmid not in running:
             message = f"HA reports {sid} as started, but the guest is not running on {service.node}"
             yield HA_GUEST_NOT_RUNNING.finding(sid, message, node=service.node)

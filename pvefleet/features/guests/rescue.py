@@ -20,7 +20,6 @@ from pvefleet.core.formatting import selector_for
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.guests.unsynced_replicas import unsynced_replicas
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests import ha_recoveries, old_volumes, owed
 from pvefleet.features.guests.replicas.lost_disks import guests_without_disks
 from pvefleet.features.guests.replicas.state import replication_time_of
@@ -103,7 +102,7 @@ def rescued_guests(cluster: Cluster) -> Mapping[int, RescuedGuest]:
         stage = _stage_after_move(cluster, vmid, home, is_recorded=vmid in recorded)
         job = unsalvaged.job_to(view, vmid, home)
         enabled_job = job.id if job and not job.disabled else ""
-        is_home_down = not _is_member(cluster, home)
+        is_home_down = not cluster.is_quorate_member(home)
         found[vmid] = RescuedGuest(
             vmid, home, view.node_of(vmid), stage, vmid in recorded, enabled_job, vmid in optional, is_home_down
         )
@@ -139,7 +138,7 @@ def _homes_by_job(cluster: Cluster, view: ReplicationView) -> Iterator[tuple[int
         for guest in displaced_guests(cluster, node):
             job = view.jobs_by_id[guest.job.id]
             # An owner outside the cluster may have lost the state of its jobs in a reinstallation.
-            is_known = guest.confirmed and _is_member(cluster, guest.owner)
+            is_known = guest.confirmed and cluster.is_quorate_member(guest.owner)
             if is_known and not guest.new_job and _has_come_from(cluster, job, node):
                 yield job.guest, node
 
@@ -162,7 +161,7 @@ def _has_come_from(cluster: Cluster, job: ReplicationJob, node: str) -> bool:
         return True
     if not all(_has_succeeded(view, other) for other in others):
         return False
-    if not _is_member(cluster, node):
+    if not cluster.is_quorate_member(node):
         return True
     volumes = _volumes_on(cluster, node).get(job.guest, {})
     if others and not _has_booted_since(cluster, node, [name for names in volumes.values() for name in names]):
@@ -194,7 +193,7 @@ def _has_booted_since(cluster: Cluster, node: str, snapshots: Collection[str]) -
 def _stage_after_move(cluster: Cluster, vmid: int, home: str, *, is_recorded: bool) -> Stage:
     if vmid in owed.owed_starts(cluster).or_else(()):
         return Stage.MOVED
-    if _is_member(cluster, home):
+    if cluster.is_quorate_member(home):
         has_old_data = (vmid, home) in _unsalvaged(cluster) or old_volumes.old_volumes(
             cluster, vmid, home
         ).needs_salvage
@@ -221,12 +220,8 @@ def _may_have_been_running(cluster: Cluster, guest: Guest, node: str) -> bool:
 _last_seen = cached_per_facts(last_seen_guests)
 
 
-def _is_member(cluster: Cluster, node: str) -> bool:
-    return any(member.name == node for member in cluster.quorate_nodes)
-
-
 def _were_volumes_read(cluster: Cluster) -> bool:
-    return all(ZFS in node.sections for node in cluster.responding_nodes)
+    return all(node.zfs_datasets.was_polled for node in cluster.responding_nodes)
 
 
 @cached_per_facts
@@ -278,7 +273,7 @@ def rescue_advice(cluster: Cluster, home: str = "") -> Fix:
         caution = remark("keep the failed node powered off until replication to it is disabled")
         return caution, *run_next(next_command(guests))
     later = []
-    for node in sorted({guest.home for guest in guests if not _is_member(cluster, guest.home)}):
+    for node in sorted({guest.home for guest in guests if not cluster.is_quorate_member(guest.home)}):
         vmids = [guest.vmid for guest in guests if guest.home == node]
         condition = f"when {node} is back"
         if any(cluster.replication.jobs_of(vmid) or owed.left_volumes(cluster, vmid, node) for vmid in vmids):

@@ -28,7 +28,6 @@ from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep
 from pvefleet.engine.targets import Target
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.section import Section
@@ -220,8 +219,7 @@ def _confirmed_down(cluster: Cluster) -> tuple[str, ...]:
 
 
 def _nodes_with_unknown_tasks(cluster: Cluster, owner: str) -> list[str]:
-    read = {node.name for node in cluster.nodes if node[GUEST_MARKS].tasks.is_read}
-    known = read | (set(_confirmed_down(cluster)) - {owner})
+    known = cluster.answers(lambda node: node.awaited_tasks).keys() | (set(_confirmed_down(cluster)) - {owner})
     return [name for name in possible_task_nodes(cluster, owner) if name not in known]
 
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from pvefleet.core.storage.naming import Place, base_name, snapshot_pattern, snapshot_places
 from pvefleet.core.storage.types import Backend, type_named
-from pvefleet.facts.storage.volumes import VOLUMES, StorageVolumes
+from pvefleet.facts.storage.volumes import StorageVolumes
 from pvefleet.features.guests.volume_users import disk_name
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
@@ -39,12 +39,6 @@ class DiskSnapshot:
         return base_name(self.path), self.name if self.inside else ""
 
 
-def storage_listings(cluster: Cluster, node: str) -> tuple[StorageVolumes, ...]:
-    """Return the listings of a node's storages, or none if they were not read."""
-    member = cluster.responding_node(node)
-    return member[VOLUMES].or_else(()) if member else ()
-
-
 def listed_places(listing: StorageVolumes) -> frozenset[Place]:
     """Return every volume and snapshot of a storage."""
     inside = ((base_name(path), name) for path, name in listing.internal_snapshots)
@@ -61,7 +55,10 @@ def is_snapshot_listed(cluster: Cluster, node: str, volume: str, name: str) -> b
 @cached_per_facts
 def _places_by_storage(cluster: Cluster, node: str) -> Mapping[str, tuple[str, frozenset[Place]]]:
     """Return the type and the contents of each listed storage."""
-    return {listing.storage: (listing.type, listed_places(listing)) for listing in storage_listings(cluster, node)}
+    return {
+        listing.storage: (listing.type, listed_places(listing))
+        for listing in cluster.node(node).volume_listings.or_else(())
+    }
 
 
 def listed_snapshots(listing: StorageVolumes) -> Iterator[DiskSnapshot]:

@@ -10,8 +10,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from parsers.storage_cfg import Storage
-from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupAttempt, BackupJob
-from pvefleet.features.guests.backup.restore_points import ListingGap, RestorePoints, cluster_nodes, restore_points
+from pvefleet.facts.backup.jobs import BackupAttempt, BackupJob
+from pvefleet.facts.observation import Seen
+from pvefleet.features.guests.backup.restore_points import ListingGap, RestorePoints, restore_points
 from pvefleet.features.guests.sources.archive_configs import excluded_disks
 from pvefleet.features.guests.sources.backups import BACKUP_LIST, BACKUPS, BackupScope, RestorePoint, Verification
 from pvefleet.model.cached_per_facts import cached_per_facts
@@ -132,7 +133,7 @@ def job_coverage(cluster: Cluster) -> Mapping[int, Coverage]:
     members, guests = cluster.membership, cluster.guests
     if members.peers:
         main = members.main.viewers if members.main else ()
-        return _coverage(cluster, sorted(cluster_nodes(cluster), key=lambda node: node.name not in main), guests)
+        return _coverage(cluster, sorted(cluster.inside_nodes, key=lambda node: node.name not in main), guests)
     # Each standalone node has its own jobs.
     coverage = dict.fromkeys((guest.vmid for guest in guests), Coverage((), (), certain=False))
     for node in cluster.responding_nodes:
@@ -142,8 +143,7 @@ def job_coverage(cluster: Cluster) -> Mapping[int, Coverage]:
 
 def _coverage(cluster: Cluster, readers: Sequence[ClusterNode], guests: Sequence[Guest]) -> dict[int, Coverage]:
     """Return the jobs of *guests* according to the first of *readers* that could read them."""
-    copies = (seen.or_none for node in readers if (seen := node.get(BACKUP_JOBS)))
-    jobs = next((copy for copy in copies if copy is not None), None)
+    jobs = Seen.first_read("the backup jobs", (node.backup_jobs for node in readers)).or_none
     inventory = cluster.guest_inventory
     certain = jobs is not None and (inventory.pools is not None or not any(job.pool and job.enabled for job in jobs))
     # Indexed, because some clusters have one job for each guest.
@@ -216,8 +216,8 @@ def failed_backups(cluster: Cluster, now: float) -> dict[int, tuple[str, BackupA
 
 def _successes(cluster: Cluster) -> Iterator[tuple[int, str, int]]:
     """Yield the VMID, storage and time of each backup that a task log or a listing shows."""
-    for node in cluster_nodes(cluster):
-        for attempt in _attempts_on(node):
+    for node in cluster.inside_nodes:
+        for attempt in node.backup_attempts.or_else(()):
             if attempt.vmid is not None and not attempt.error:
                 yield attempt.vmid, attempt.storage, attempt.ended
     for point in _undamaged_points(cluster):
@@ -232,8 +232,8 @@ def _failures(cluster: Cluster) -> Iterator[tuple[int, str, BackupAttempt]]:
     for guest in cluster.guests:
         owned.setdefault(guest.node, []).append(guest.vmid)
         created[guest.vmid] = creation_time(guest.conf) if guest.conf else 0
-    for node in cluster_nodes(cluster):
-        attempts = _attempts_on(node)
+    for node in cluster.inside_nodes:
+        attempts = node.backup_attempts.or_else(())
         for attempt in attempts:
             if attempt.vmid is None:
                 # The task named no guest. It failed for all guests of the node that have a job for its storage, until
@@ -267,8 +267,3 @@ def _own_points(cluster: Cluster, scope: BackupScope) -> Iterator[RestorePoint]:
 
 def _undamaged_points(cluster: Cluster) -> list[RestorePoint]:
     return [point for point in _own_points(cluster, BACKUP_LIST) if point.verification is not Verification.FAILED]
-
-
-def _attempts_on(node: ClusterNode) -> tuple[BackupAttempt, ...]:
-    seen = node.get(BACKUP_TASKS)
-    return seen.or_else(()) if seen else ()

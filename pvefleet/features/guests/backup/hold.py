@@ -56,13 +56,9 @@ class HeldFor:
     is_stopped: bool = True
 
 
-def _record_on(cluster: Cluster, node: str) -> Mapping[int, HeldGuest] | None:
-    return next((member[HELD_GUESTS].or_none for member in cluster.responding_nodes if member.name == node), None)
-
-
 def are_held(cluster: Cluster, *, node: str, vmids: Sequence[int], by: str = "") -> Verdict:
     """Check that the copy of /etc/pve on *node* records a complete hold for these guests, last made *by* if given."""
-    held = _record_on(cluster, node)
+    held = cluster.node(node).held_guests.or_none
     if held is None:
         return _UNREAD
     # A guest may be held before it has a configuration, but the hold of an earlier guest with its VMID does not count.
@@ -74,7 +70,7 @@ def are_held(cluster: Cluster, *, node: str, vmids: Sequence[int], by: str = "")
 
 def are_held_for(cluster: Cluster, *, node: str, vmids: Sequence[int], site: HeldFor) -> Verdict:
     """Check that the copy of /etc/pve on *node* records that these guests are held for *site*."""
-    held = _record_on(cluster, node) or {}
+    held = cluster.node(node).held_guests.or_else({})
     recorded = {
         vmid: (guest.site, guest.data_time if guest.from_backup else 0, bool(guest.data_time))
         for vmid, guest in held.items()
@@ -85,7 +81,7 @@ def are_held_for(cluster: Cluster, *, node: str, vmids: Sequence[int], site: Hel
 
 def are_released(cluster: Cluster, *, node: str, vmids: Sequence[int], keep: Sequence[str] = ()) -> Verdict:
     """Check that the copy of /etc/pve on *node* records no hold for these guests, except for *keep*."""
-    held = _record_on(cluster, node)
+    held = cluster.node(node).held_guests.or_none
     if held is None:
         return _UNREAD
     pending = [vmid for vmid in vmids if vmid in held and not _holds_only(held[vmid], keep)]
@@ -115,7 +111,7 @@ def are_ignored_by_ha(cluster: Cluster, *, vmids: Sequence[int]) -> Verdict:
 
 def release_loses_no_data(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
     """Check the replication jobs that the release of a guest enables. The facts must also hold the replicas."""
-    held = _record_on(cluster, node)
+    held = cluster.node(node).held_guests.or_none
     if held is None:
         return _UNREAD
     return reenabling_loses_no_data(cluster, jobs=held[vmid].replication_jobs if vmid in held else ())
@@ -256,7 +252,7 @@ def stand_ins_step(node: str, jobs: Sequence[str]) -> ActionStep:
 
 
 def _have_stand_ins(cluster: Cluster, *, node: str) -> Verdict:
-    held = _record_on(cluster, node)
+    held = cluster.node(node).held_guests.or_none
     if held is None:
         return _UNREAD
     pending = [vmid for vmid, guest in held.items() if guest.lacks_stand_ins]
@@ -281,7 +277,7 @@ def missing_options_step(node: str, options: Mapping[int, Sequence[str]]) -> Act
 
 
 def _have_missing_options(cluster: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
-    held = _record_on(cluster, node)
+    held = cluster.node(node).held_guests.or_none
     if held is None:
         return _UNREAD
     pending = [vmid for vmid in vmids if vmid in held and not held[vmid].missing_options]
@@ -304,7 +300,7 @@ def onboot_step(node: str, vmids: Sequence[int], *, id: str) -> ActionStep:
 
 
 def _get_onboot(cluster: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
-    held, guests = _record_on(cluster, node), cluster.guests_by_vmid
+    held, guests = cluster.node(node).held_guests.or_none, cluster.guests_by_vmid
     if held is None:
         return _UNREAD
     for vmid in vmids:

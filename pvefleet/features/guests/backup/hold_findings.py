@@ -10,8 +10,6 @@ from pvefleet.core.findings.held_guests import DISCARD_HOLD, GUESTS_HELD, HOLD_O
 from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.guests.held import RECORD, HeldGuest
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.guests.backup.hold_program import REPLACING_HOLDER
 from pvefleet.features.guests.comparison.unconfigured import recorded_data_findings
 from pvefleet.features.guests.owed import ended_holds, held_guests
@@ -35,9 +33,8 @@ _UNFINISHED_RESTORE = (
 def _is_released_by_hand(cluster: Cluster, guest: HeldGuest) -> bool:
     """Check that the operator has enabled everything that a partial release had left disabled."""
     node = next(iter(cluster.quorate_nodes or cluster.responding_nodes))
-    ha, replication = node.get(HA), node[REPLICATION] if REPLICATION in node.sections else None
-    resources = ha.files.value.resources.or_none if ha and ha.files.or_none else None
-    jobs = replication.jobs.or_none if replication else None
+    files, jobs = node.ha_files.or_none, node.replication_jobs.or_none
+    resources = files.resources.or_none if files else None
     if not guest.released or guest.onboot or guest.backup_jobs or resources is None or jobs is None:
         return False
     is_ignored = any(resource.vmid == guest.vmid and resource.state == "ignored" for resource in resources)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
 
 from pvefleet.core.advice import manual_step, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
@@ -16,22 +15,19 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.standby import COUNTERPART_IS_NEWER, COUNTERPART_MAY_RUN, SITE_UNKNOWN
 from pvefleet.core.formatting import selector_for, span
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.agent.boot_records import TASK_HISTORY
-from pvefleet.facts.backup.takeovers import TAKEOVERS, Takeover
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.backup.takeovers import Takeover
 from pvefleet.facts.guests.held import HeldGuest
 from pvefleet.facts.observation import Seen
 from pvefleet.features.guests.backup.restore_tests import guest_identity, is_test_guest
-from pvefleet.features.guests.needs import needs_from_config
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
+from pvefleet.model.ha.state import is_wanted_by_ha
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 
 UNREAD_HOLDS = "the record of held guests could not be read"
-_RUNNING_HA_STATES = ("started", "enabled")
 _START_TASKS, _RESTORE_TASKS = ("qmstart", "vzstart"), ("qmrestore", "vzrestore")
 _CHECK_SITE = (
     manual_step("Repair the nodes of {subject} that cannot be read, or power them off and add --off"),
@@ -108,7 +104,7 @@ class SiteGuest:
     def should_run(self) -> bool:
         """Whether the guest starts by itself, or would do so without its hold."""
         held = self.held
-        return self.starts_itself or (held is not None and (held.onboot or held.ha_state in _RUNNING_HA_STATES))
+        return self.starts_itself or (held is not None and (held.onboot or held.ha_state in ("started", "enabled")))
 
 
 class SiteGuests:
@@ -123,11 +119,9 @@ class SiteGuests:
                 self.problem = f"the running guests on {node.name} could not be read"
             for vmid in processes.running if processes else ():
                 running.setdefault(vmid, []).append(node.name)
-        readers = (*cluster.quorate_nodes, *cluster.responding_nodes)
-        lists = (node[GUEST_CONFIGS].ha for node in readers if node.has(GUEST_CONFIGS))
-        resources = Seen.first_read("the HA resources", lists).or_none
+        resources = cluster.first_answer("the HA resources", lambda node: node.ha_resources).or_none
         self.problem = self.problem or ("its HA resources could not be read" if resources is None else "")
-        by_ha = {resource.vmid for resource in resources or () if (resource.state or "started") in _RUNNING_HA_STATES}
+        by_ha = {resource.vmid for resource in resources or () if is_wanted_by_ha(resource)}
         holds = {vmid: guest for vmid, guest in (held or {}).items() if guest.complete and not guest.released}
         self.by_vmid = {vmid: SiteGuest(vmid, "", (), tuple(nodes), False, None) for vmid, nodes in running.items()}
         self._by_identity: dict[str, list[int]] = {}
@@ -140,7 +134,7 @@ class SiteGuests:
             if guest.conf is None:
                 self.problem = self.problem or f"the configuration of its guest {guest.vmid} could not be read"
             identity = guest_identity(guest.type, guest.conf) if guest.conf else ()
-            nodes, starts = tuple(running.get(guest.vmid, ())), guest.vmid in by_ha or _has_onboot(guest)
+            nodes, starts = tuple(running.get(guest.vmid, ())), guest.vmid in by_ha or guest.starts_at_boot.is_yes
             self.by_vmid[guest.vmid] = SiteGuest(
                 guest.vmid,
                 guest.name or "",
@@ -174,9 +168,8 @@ class SiteGuests:
 def _last_tasks(cluster: Cluster, types: Sequence[str]) -> dict[str, int]:
     """Return when each guest's last task of these *types* began, without the tasks that have failed."""
     times: dict[str, int] = {}
-    for node in cluster.responding_nodes:
-        seen = node.get(TASK_HISTORY)
-        for task in seen.value.tasks if seen and seen.or_none else ():
+    for history in cluster.answers(lambda node: node.task_history).values():
+        for task in history.tasks:
             if task.upid.type in types and (task.status is None or task.succeeded):
                 times[task.upid.id] = max(task.upid.starttime, times.get(task.upid.id, 0))
     return times
@@ -185,11 +178,6 @@ def _last_tasks(cluster: Cluster, types: Sequence[str]) -> dict[str, int]:
 def _unique_values(identity: Iterable[str]) -> list[str]:
     """Return the UUID or MAC addresses. A guest without them is known by its name, which other guests may share."""
     return [value for value in identity if value.startswith(("uuid=", "mac="))]
-
-
-def _has_onboot(guest: Guest) -> bool:
-    needs = needs_from_config(guest.vmid, guest.type, guest.conf, {}) if guest.conf else None
-    return needs is not None and needs.onboot and not needs.template
 
 
 @cached_per_facts
@@ -217,8 +205,7 @@ def site_problem(cluster: Cluster, site: str) -> str:
 
 def takeover_records(cluster: Cluster) -> Seen[Mapping[int, Takeover]]:
     """Return all records by VMID, including those of deleted guests."""
-    copies = (node[TAKEOVERS] for node in (*cluster.quorate_nodes, *cluster.responding_nodes))
-    return Seen.derived("the record of takeovers", next((copy.value for copy in copies if copy.is_read), None))
+    return cluster.first_answer("the record of takeovers", lambda node: node.taken_over_guests)
 
 
 def takeover_of(cluster: Cluster, guest: Guest) -> Takeover | None:
@@ -315,7 +302,7 @@ def stopped_at(cluster: Cluster, link: SiteLink) -> int | None:
 
     If the shutdown was not confirmed or the guest was started in spite of its hold, it may have run until now.
     """
-    now = int(datetime.fromisoformat(cluster.taken_at).timestamp())
+    now = cluster.polled_at
     stopped = (guest for guest in counterparts(cluster, link) if not (guest.running_on or guest.is_unused_copy))
     holds = (guest.held for guest in stopped if guest.held and guest.held.site)
     return max((now if held.from_backup else held.data_time or now for held in holds), default=None)

@@ -10,6 +10,7 @@ from pvefleet.features.guests.sources.backups import (
     RESTORE_POINTS,
     UNKNOWN_FINGERPRINT,
     BackupScope,
+    BackupStorages,
     KeyState,
     RestorePoint,
     StorageListing,
@@ -59,7 +60,7 @@ class RestorePoints:
 @cached_per_facts
 def restore_points(cluster: Cluster, scope: BackupScope = RESTORE_POINTS) -> RestorePoints:
     """Merge the nodes' listings of the section *scope*, which the facts must hold."""
-    peers, nodes = cluster.membership.peers, cluster_nodes(cluster)
+    peers, nodes = cluster.membership.peers, cluster.inside_nodes
     storages = {node.name: value for node in nodes if (value := node[scope].or_none)}
     listings = [(name, listing) for name, value in storages.items() for listing in value.listings]
     complete = {listing.storage: listing for _, listing in listings if listing.backups is not None}
@@ -81,17 +82,14 @@ def restore_points(cluster: Cluster, scope: BackupScope = RESTORE_POINTS) -> Res
     )
 
 
-def cluster_nodes(cluster: Cluster) -> list[ClusterNode]:
-    """Return all nodes except those outside the cluster, where a VMID denotes another guest."""
-    outside = cluster.outside_hosts if cluster.membership.peers else {}
-    return [node for node in cluster.nodes if node.name not in outside]
+def node_listings(cluster: Cluster) -> list[BackupStorages]:
+    """Return the listings of all backups from each node that has provided them."""
+    return list(cluster.answers(lambda node: node[RESTORE_POINTS]).values())
 
 
 def has_unlisted_server(cluster: Cluster) -> bool:
     """Check whether a node can read a backup server whose listing it has left to a node that did not provide it."""
-    listings = [
-        listing for node in cluster.nodes if (value := node[RESTORE_POINTS].or_none) for listing in value.listings
-    ]
+    listings = [listing for storages in node_listings(cluster) for listing in storages.listings]
     complete = {listing.storage for listing in listings if listing.backups is not None}
     return any(listing.is_delegated and listing.storage not in complete for listing in listings)
 

@@ -107,7 +107,7 @@ class InstancePair:
 
 
 def _has_history_since(cluster: Cluster, time: int) -> bool:
-    histories = (seen.or_none if (seen := node.get(TASK_HISTORY)) else None for node in cluster.nodes)
+    histories = (node.task_history.or_none for node in cluster.nodes)
     return all(history is not None and history.complete_since <= time for history in histories)
 
 

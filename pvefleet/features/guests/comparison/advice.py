@@ -88,7 +88,7 @@ def _attach_disks(
     """Return the fix that gives the guest the disks of its newer backup, if that explains every volume."""
     if guest.conf is None or disks.is_other_guest(guest, archive):
         return ()
-    storages, volumes = disks.storages_of(cluster), comparison.volumes.get(guest.vmid, ())
+    storages, volumes = cluster.storages.or_else({}), comparison.volumes.get(guest.vmid, ())
     unexplained = {(found.node, found.volume) for found in comparison.of(guest.vmid)}
     surplus = [volume for volume in volumes if (volume.node, volume.volid) in unexplained]
     changed = disks.changed_disks(cluster, guest.conf, archive)
@@ -129,7 +129,7 @@ def _create_config(
     nodes = {volume.node for volume in local if not volume.is_unchanged_replica}
     newest = max(local, key=lambda volume: volume.replicated_at, default=None)
     node = min(nodes, default=newest.node if newest else point.nodes[0])
-    wanted = {volume_key(disk.volume, disks.storages_of(cluster)) for disk in disks.volume_disks(archive)}
+    wanted = {volume_key(disk.volume, cluster.storages.or_else({})) for disk in disks.volume_disks(archive)}
     if len(nodes) > 1 or wanted != {volume.key for volume in volumes if volume.is_visible_on(node)}:
         return ()
     file = shlex.quote(f"/etc/pve/nodes/{cluster.node(node).pve_name}/{_DIRECTORIES[archive.type]}/{point.vmid}.conf")

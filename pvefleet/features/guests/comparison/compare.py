@@ -14,6 +14,7 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.observation import polled
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.comparison import disks
@@ -115,12 +116,10 @@ def _compare_archives(cluster: Cluster, archives: Archives) -> Iterator[Discrepa
 
 
 def _instances(cluster: Cluster) -> Mapping[int, tuple[Instance, ...]]:
-    outside, found = cluster.outside_hosts, dict[int, tuple[Instance, ...]]()
-    for node in cluster.responding_nodes:
-        processes = node.guest_processes.or_none
-        for vmid in processes.with_process if processes else ():
-            found[vmid] = (*found.get(vmid, ()), Instance(vmid, node.name, node.name in outside))
-    return found
+    return {
+        vmid: tuple(Instance(vmid, name, name in cluster.outside_hosts) for name in names)
+        for vmid, names in cluster.nodes_with_process.items()
+    }
 
 
 def _second_instances(cluster: Cluster) -> Iterator[Discrepancy]:
@@ -145,13 +144,13 @@ def _unread_nodes(cluster: Cluster) -> Iterator[Doubt]:
                 yield Doubt(node.name, f"{node.name} is unreachable", node.name)
         elif node.name in outside and node.name in peers:
             yield Doubt(node.name, f"{node.name} {STANDING_DESCRIPTIONS[outside[node.name]]}", node.name)
-        elif node.has(GUESTS) and not node.guest_processes.is_read:
+        elif node.guest_processes.was_polled and not node.guest_processes.is_read:
             yield Doubt(node.name, f"the running guests on {node.name} could not be read", node.name)
 
 
 def _unread_configs(cluster: Cluster) -> Iterator[Doubt]:
     if not cluster.guest_inventory.known:
         yield Doubt("/etc/pve", "the guests could not be listed")
-    seen = [found for node in cluster.responding_nodes if (found := node.get(REBUILD))]
+    seen = polled(*(node[REBUILD] for node in cluster.responding_nodes))
     if seen and all(found.problem for found in seen):
         yield Doubt("/etc/pve", f"{seen[0].source} could not be read")

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 
 from parsers.guest_conf import GuestConf
-from parsers.storage_cfg import Storage
 from pvefleet.features.guests.backup.restore_tests import guest_identity
 from pvefleet.features.guests.comparison.model import Difference, Discrepancy, GuestVolume
 from pvefleet.features.guests.comparison.staleness import (
@@ -24,16 +23,11 @@ from pvefleet.model.guests.guest import Guest
 from pvefleet.model.replicas.volumes import disk_volumes, first_volume
 
 
-def storages_of(cluster: Cluster) -> Mapping[str, Storage]:
-    """Return the storages by ID; none if storage.cfg was not read."""
-    return cluster.storages.or_else({})
-
-
 @cached_per_facts
 def configured_keys(cluster: Cluster, vmid: int) -> set[VolumeKey]:
     """Return the volumes that the configuration of a guest refers to."""
     conf = cluster.guests_by_vmid[vmid].conf
-    return referenced_keys(conf, storages_of(cluster)) if conf else set()
+    return referenced_keys(conf, cluster.storages.or_else({})) if conf else set()
 
 
 def _is_in_use(cluster: Cluster, volume: GuestVolume) -> bool:
@@ -59,7 +53,7 @@ def missing_disks(cluster: Cluster, guest: Guest, volumes: Sequence[GuestVolume]
     complete, volids = list_volumes(cluster).complete, disk_volumes(guest.conf) if guest.conf else ()
     known = (volid for volid in volids if f"-{guest.vmid}-" in volid and (guest.node, volid.split(":")[0]) in complete)
     present = {volume.key for volume in volumes if volume.is_visible_on(guest.node)}
-    return {volume_key(volid, storages_of(cluster)) for volid in known} - present
+    return {volume_key(volid, cluster.storages.or_else({})) for volid in known} - present
 
 
 def unexplained_volumes(cluster: Cluster, guest: Guest, volumes: Sequence[GuestVolume]) -> Iterator[Discrepancy]:
@@ -132,7 +126,7 @@ def volume_disks(archive: ArchiveConfig) -> list[ArchiveDisk]:
 
 def changed_disks(cluster: Cluster, conf: GuestConf, archive: ArchiveConfig) -> list[ArchiveDisk]:
     """Return the disks of a backup's configuration that *conf* has not attached, under any option."""
-    storages = storages_of(cluster)
+    storages = cluster.storages.or_else({})
     attached = {volume_key(volid, storages) for volid in disk_volumes(conf)}
     return [disk for disk in volume_disks(archive) if volume_key(disk.volume, storages) not in attached]
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from pvefleet.features.guests.backup.restore_points import RestorePoints, cluster_nodes, restore_points
+from pvefleet.facts.observation import Seen
+from pvefleet.features.guests.backup.restore_points import RestorePoints, restore_points
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.sources.backups import BACKUP_LIST, RESTORE_POINTS, RestorePoint
 from pvefleet.features.guests.sources.rebuild import REBUILD, Rebuild
@@ -17,8 +18,7 @@ _RECENT_SECONDS = 30 * 86400
 @cached_per_facts
 def last_rebuild(cluster: Cluster) -> Rebuild | None:
     """Return when /etc/pve was last rebuilt from a backup; None if it never was, or if no node has read that."""
-    copies = (seen.or_none for node in cluster_nodes(cluster) if (seen := node.get(REBUILD)))
-    return next(filter(None, copies), None)
+    return Seen.first_read("the last rebuild", (node[REBUILD] for node in cluster.inside_nodes)).or_none
 
 
 def awaits_verification(cluster: Cluster, vmid: int) -> bool:
@@ -51,7 +51,7 @@ def holds_rebuilt_guests(cluster: Cluster) -> bool:
 
 def is_recent(cluster: Cluster, time: int) -> bool:
     """Return whether *time* is less than 30 days ago by the nodes' clocks."""
-    clocks = [node.machine.value.clock for node in cluster.responding_nodes if node.machine.or_none]
+    clocks = [machine.clock for machine in cluster.machines.values()]
     return min(clocks, default=time) - time < _RECENT_SECONDS
 
 

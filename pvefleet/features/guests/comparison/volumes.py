@@ -11,7 +11,6 @@ from parsers.storage_cfg import Storage
 from pvefleet.core.storage.naming import format_of
 from pvefleet.core.storage.types import Backend, backend_of, content_key, is_local_zfs, is_option_on, is_shared
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.features.guests.backup.restore_points import cluster_nodes
 from pvefleet.features.guests.comparison.model import Doubt, GuestVolume
 from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.features.guests.sources.guest_volumes import GUEST_VOLUMES
@@ -69,9 +68,9 @@ def list_volumes(cluster: Cluster) -> VolumeListing:
     found: dict[tuple[str, VolumeKey], GuestVolume] = {}
     doubts: list[Doubt] = []
     complete: set[tuple[str, str]] = set()
-    nodes = [node for node in cluster_nodes(cluster) if node.responded]
+    nodes = [node for node in cluster.inside_nodes if node.responded]
     for node in nodes:
-        for item in (*_zfs_volumes(node, storages), *_other_volumes(node, storages)):
+        for item in (*_zfs_volumes(cluster, node, storages), *_other_volumes(node, storages)):
             if isinstance(item, GuestVolume):
                 found.setdefault(("" if item.is_shared else node.name, item.key), item)
             elif isinstance(item, Doubt):
@@ -90,14 +89,9 @@ def list_volumes(cluster: Cluster) -> VolumeListing:
     )
 
 
-def _zfs_volumes(node: ClusterNode, storages: Mapping[str, Storage]) -> Iterator[_Item]:
-    own = [
-        storage
-        for storage in storages.values()
-        if is_local_zfs(storage)
-        and not is_option_on(storage, "disable")
-        and (not storage.nodes or node.pve_name in storage.nodes)
-    ]
+def _zfs_volumes(cluster: Cluster, node: ClusterNode, storages: Mapping[str, Storage]) -> Iterator[_Item]:
+    configured = cluster.storages_on(node)
+    own = [storage for storage in configured if is_local_zfs(storage) and not is_option_on(storage, "disable")]
     seen = node[GUEST_VOLUMES].pools
     if not own or seen.datasets.kind is ProblemKind.ABSENT:
         return

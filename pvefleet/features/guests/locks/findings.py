@@ -14,8 +14,6 @@ from pvefleet.core.findings.guests import (
     STALE_GUEST_LOCK,
 )
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.guests.machine_states import is_onboot
-from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.features.guests.locks.kinds import HIBERNATED, UNFINISHED, needs_rollback, unlock_advice
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.model.advice.advice_facts import with_advice_facts
@@ -50,7 +48,7 @@ def _lock_finding(cluster: Cluster, guest: Guest) -> Finding:
     advice = unlock_advice(cluster, guest)
     if not needs_rollback(guest):
         fix = advice.fix(_UNLOCK) + _then_start(cluster, guest)
-    elif advice.condition or any(node[RUNS].or_none for node in cluster.responding_nodes):
+    elif advice.condition or cluster.leases:
         fix = (_MUST_ROLL_BACK, *advice.fix(_UNLOCK_AND_ROLL_BACK))
     else:
         fix = (_MUST_ROLL_BACK, _repeat_rollback(cluster, guest))
@@ -97,14 +95,14 @@ def _why_stale(guest: Guest) -> str:
 
 def _starts_at_boot(cluster: Cluster, guest: Guest) -> bool:
     is_exempt = not guest.ha_managed.is_no or guest.vmid in held_guests(cluster).or_else(())
-    return guest.conf is not None and is_onboot(dict(guest.conf.options)) and not is_exempt
+    return guest.starts_at_boot.is_yes and not is_exempt
 
 
 def _then_start(cluster: Cluster, guest: Guest) -> Fix:
     """Return the end of the fix for a locked onboot guest that is stopped, unless its disks may be unusable."""
-    node = cluster.responding_node(guest.node)
-    processes = node.guest_processes.or_none if node else None
-    if node is None or (processes and guest.vmid in processes.running) or not _starts_at_boot(cluster, guest):
+    node = cluster.node(guest.node)
+    processes = node.guest_processes.or_none
+    if not node.responded or (processes and guest.vmid in processes.running) or not _starts_at_boot(cluster, guest):
         return ()
     if guest.lock in ("", HIBERNATED, *UNFINISHED) or needs_rollback(guest):
         return ()

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from pvefleet.core.storage.types import is_sharing_unknown
 from pvefleet.facts.guests.prerequisites import LocalFiles, Qemu
-from pvefleet.facts.guests.room import ROOM, DeviceMapping, HostResources
+from pvefleet.facts.guests.room import DeviceMapping, HostResources
 from pvefleet.facts.storage.zfs import Dataset
 from pvefleet.features.guests.needs import Needs
 from pvefleet.features.guests.placement.fit import Fit, Need, Obstacle
@@ -181,20 +181,18 @@ def _read(cluster: Cluster, name: str) -> TargetNode:
 
 
 def _as_polled(cluster: Cluster, name: str) -> TargetNode:
-    node = cluster.responding_node(name)
-    if node is None or not node.has(ROOM):
+    node = cluster.node(name)
+    if not node.hardware.was_polled:
         return TargetNode(name, pool_of(cluster, name), None, None)
-    room = node[ROOM]
-    storages, mappings = room.storages.or_none, room.mappings.or_none
     return TargetNode(
         name=name,
         pool=pool_of(cluster, name),
-        machinery=room.machinery.or_none,
-        storages=None if storages is None else frozenset(row.name for row in storages if row.status == "active"),
-        mapped=_mapped_on(node.pve_name, mappings),
-        qemu=room.qemu.or_none,
-        files=room.files.or_none,
-        host_paths=room.host_paths.or_none,
+        machinery=node.hardware.or_none,
+        storages=node.free_space.map(frozenset).or_none,
+        mapped=_mapped_on(node.pve_name, node.device_mappings.or_none),
+        qemu=node.qemu_versions.or_none,
+        files=node.local_files.or_none,
+        host_paths=node.host_paths.or_none,
         storage_problem=write_problem(cluster, name),
     )
 
@@ -202,10 +200,10 @@ def _as_polled(cluster: Cluster, name: str) -> TargetNode:
 def _as_configured(cluster: Cluster, name: str) -> TargetNode:
     """Return the node with the storages, mappings and jobs that /etc/pve gives it. Its hardware remains a doubt."""
     view = cluster.replication
-    defined, room = view.storages.or_none, cluster.nodes[0].get(ROOM)
+    defined = view.storages.or_none
     allowed = (storage for storage in (defined or {}).values() if not storage.nodes or name in storage.nodes)
     enabled = frozenset(storage.id for storage in allowed if not storage.disabled)
-    mapped = _mapped_on(name, room.mappings.or_none if room else None)
+    mapped = _mapped_on(name, cluster.nodes[0].device_mappings.or_none)
     replicas = frozenset(job.guest for job in view.jobs if not job.remove_job and effective_target(view, job) == name)
     storages = None if defined is None else enabled
     return TargetNode(name, None, None, storages, mapped, replicas=replicas, is_config_only=True)

@@ -12,14 +12,13 @@ from pvefleet.core.advice import Fix, manual_step, native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.node import TRANSFERS_WOULD_FAIL
 from pvefleet.facts.host.health import HOST_KEY
-from pvefleet.facts.observation import Problem, ProblemKind, Seen
+from pvefleet.facts.observation import Problem, ProblemKind, Seen, polled
 from pvefleet.facts.pve.node_logins import (
     MIGRATION,
     NODE_LOGINS,
     REPLICATION,
     TRANSFER_NETWORKS,
     NodeLogin,
-    TransferNetworks,
 )
 from pvefleet.features.guests.placement.fit import Obstacle
 from pvefleet.model.cached_per_facts import cached_per_facts
@@ -58,7 +57,7 @@ def transfer_obstacles(cluster: Cluster, source: str, target: str, purpose: str)
 @cached_per_facts
 def network_obstacle(cluster: Cluster, source: str, target: str, purpose: str) -> Obstacle | None:
     """Check that *target* has exactly one address in the network that the datacenter.cfg of *source* sets."""
-    here, there = (_networks(cluster.responding_node(name)) for name in (source, target))
+    here, there = (cluster.node(name).transfer_networks.or_none for name in (source, target))
     if not (here and there and (network := here.network_for(purpose))):
         return None
     if len(addresses := there.addresses_in(network)) == 1:
@@ -90,32 +89,27 @@ def _pair_findings(cluster: Cluster, source: str, target: str, purpose: str) -> 
     elif why := _why_untested(here, tuple(_logins(cluster, source, target, purpose))):
         problem = Problem(ProblemKind.FAILED, why)
         yield from doubt_notes(here, (Seen(f"the result of an SSH login to {target}", problem=problem),))
-    yield from doubt_notes(here, (here.get(NODE_LOGINS), here.get(TRANSFER_NETWORKS)))
-    yield from doubt_notes(there, (there.get(TRANSFER_NETWORKS),))
+    yield from doubt_notes(here, polled(here.peer_logins, here.transfer_networks))
+    yield from doubt_notes(there, polled(there.transfer_networks))
 
 
 def _why_untested(source: ClusterNode, logins: Sequence[NodeLogin]) -> str:
-    if not logins and (seen := source.get(NODE_LOGINS)) and seen.is_read:
+    if not logins and source.peer_logins.is_read:
         return "/etc/pve/.members has no online address for that node"
     return "the login timed out" if any(login.timed_out for login in logins) else ""
 
 
-def _networks(node: ClusterNode | None) -> TransferNetworks | None:
-    seen = node.get(TRANSFER_NETWORKS) if node else None
-    return seen.or_none if seen else None
-
-
 def _logins(cluster: Cluster, source: str, target: str, purpose: str) -> Iterator[NodeLogin]:
-    here = cluster.responding_node(source)
-    seen, networks = here.get(NODE_LOGINS) if here else None, _networks(here)
+    here = cluster.node(source)
+    networks = here.transfer_networks.or_none
     used = ("", networks.network_for(purpose) if networks else "")
     name = cluster.names.in_cluster(target)
-    return (login for login in (seen.or_else(()) if seen else ()) if login.node == name and login.network in used)
+    return (login for login in here.peer_logins.or_else(()) if login.node == name and login.network in used)
 
 
 def _login_failure(source: str, node: ClusterNode, login: NodeLogin) -> tuple[str, Fix]:
     """Return the part of the login that fails, and its fix."""
-    target, error, networks = node.name, login.error or f"exit status {login.status}", _networks(node)
+    target, error, networks = node.name, login.error or f"exit status {login.status}", node.transfer_networks.or_none
     publish = native_step(f"Renew the SSH keys and links of the cluster on {target}", "pvecm updatecerts", node=target)
     if networks and login.address not in networks.addresses:
         return f"{target} does not have that address, which pve-cluster took from /etc/hosts when it started", (

@@ -17,7 +17,6 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.storage.naming import copied_name
 from pvefleet.core.storage.types import Backend, backend_of, is_local
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.guests.needs import effective_options
 from pvefleet.features.guests.placement.fit import Need, Obstacle
 from pvefleet.features.guests.placement.storage_fit import node_storages
@@ -183,7 +182,7 @@ def unlisted_storage_findings(cluster: Cluster, guests: Iterable[Guest]) -> Iter
     """Yield a finding for each local storage of these guests that could not be listed. The finding blocks no plan."""
     used = {(guest.node, volume.partition(":")[0]) for guest in guests for volume in attached_disks(guest).values()}
     for node in cluster.responding_nodes:
-        if (seen := node.get(LOCAL_VOLUMES)) and any(name == node.name for name, _ in used):
+        if (seen := node.local_volumes).was_polled and any(name == node.name for name, _ in used):
             listings = (listing for name, listing in seen.or_else({}).items() if (node.name, name) in used)
             yield from doubt_notes(node, (seen, *listings))
 
@@ -191,13 +190,11 @@ def unlisted_storage_findings(cluster: Cluster, guests: Iterable[Guest]) -> Iter
 def has_volume(cluster: Cluster, name: str, volume: str) -> bool | None:
     """Return whether the node *name* has a local volume; None if that is unknown."""
     storage, _, path = volume.partition(":")
-    node, storages = cluster.responding_node(name), node_storages(cluster, name)
+    storages = node_storages(cluster, name)
     defined = storages.defined.get(storage) if storages else None
     if storages and defined and defined.nodes and storages.pve_name not in defined.nodes:
         return False
-    seen = node.get(LOCAL_VOLUMES) if node else None
-    listing = seen.value.get(storage) if seen and seen.or_none else None
-    return None if listing is None or not listing.is_read else path.rpartition("/")[2] in listing.value
+    return cluster.node(name).volumes_on(storage).map(lambda names: path.rpartition("/")[2] in names).or_none
 
 
 def _members(cluster: Cluster) -> list[str]:

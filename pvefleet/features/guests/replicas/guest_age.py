@@ -2,11 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
-from parsers.task_index import Task
-from pvefleet.facts.agent.boot_records import TASK_HISTORY
-from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.guests.identity import registration_time
@@ -32,15 +27,7 @@ def known_since(cluster: Cluster, guest: Guest) -> int:
     if owner and owner.states:
         states = (owner.states.get((guest.vmid, job.target)) for job in jobs)
         proofs += [state.last_sync for state in states if state]
-    migration = _last_migrations(cluster).get(str(guest.vmid))
+    migration = cluster.last_migrations.get(str(guest.vmid))
     if migration and 0 < guest.config_changed_at <= (migration.endtime or 0):
         proofs.append(migration.upid.starttime)
     return min(filter(None, proofs), default=_NEVER)
-
-
-@cached_per_facts
-def _last_migrations(cluster: Cluster) -> Mapping[str, Task]:
-    """Return each guest's last migration, which has rewritten both its configuration and its job after its replica."""
-    histories = (seen.value for node in cluster.responding_nodes if (seen := node.get(TASK_HISTORY)) and seen.is_read)
-    tasks = (task for history in histories for task in history.tasks if task.upid.type in ("qmigrate", "vzmigrate"))
-    return {task.upid.id: task for task in sorted(tasks, key=lambda task: task.upid.starttime) if task.succeeded}

@@ -13,7 +13,6 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.comments import withhold
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target, schedule_of
@@ -65,7 +64,7 @@ def require_quorate_view(cluster: Cluster) -> ReplicationView:
 
 def _why_not_read(cluster: Cluster) -> str:
     for node in sorted(cluster.responding_nodes, key=lambda node: not node.is_known_quorate):
-        of_file = node.replication_jobs.problem if node.has(REPLICATION) else None
+        of_file = node.replication_jobs.problem if node.replication_jobs.was_polled else None
         if problem := node.quorum.problem or node.pmxcfs.problem or of_file:
             return f"on {node.name}, {problem.message}"
     return "no reachable node has quorum"

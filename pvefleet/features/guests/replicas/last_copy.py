@@ -13,7 +13,6 @@ from pvefleet.core.advice import manual_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.jobs import LAST_COPY_WOULD_BE_DELETED
 from pvefleet.core.formatting import span
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.replicas.lost_disks import datasets_of_guest, disks_of
 from pvefleet.features.guests.replicas.snapshot_disks import REPLICATION_PREFIX, pools_by_node
 from pvefleet.features.guests.replicas.state import latest_common_snapshot
@@ -241,7 +240,7 @@ def _replica_state(cluster: Cluster) -> _ReplicaState:
     without = {
         node.name: Pool({}, {}, node=node.name, states={})
         for node in cluster.responding_nodes
-        if (zfs := node.get(ZFS)) and has_no_zfs(zfs.datasets)
+        if has_no_zfs(node.zfs_datasets)
     }
     view = cluster.replication
     targets = frozenset((job.guest, effective_target(view, job)) for job in view.jobs)

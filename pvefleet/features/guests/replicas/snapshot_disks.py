@@ -6,7 +6,6 @@ from collections.abc import Iterable, Mapping
 
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from parsers.storage_cfg import Storage
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
@@ -30,7 +29,7 @@ def expected_snapshots(guest: Guest) -> set[str]:
 @cached_per_facts
 def pools_by_node(cluster: Cluster) -> Mapping[str, Pool]:
     """Return the pools of every node whose pools were read."""
-    found = {node.name: pool_of(cluster, node.name) for node in cluster.responding_nodes if node.get(ZFS)}
+    found = {node.name: pool_of(cluster, node.name) for node in cluster.responding_nodes}
     return {name: pool for name, pool in found.items() if pool is not None}
 
 

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from parsers.storage_cfg import Storage
 from pvefleet.core.formatting import listed
+from pvefleet.facts.observation import Seen
 from pvefleet.features.guests.needs import Needs
 from pvefleet.features.guests.placement.migration_volumes import CopiedVolume, copied_volumes
 from pvefleet.features.guests.placement.node_fit import migrating_guest, needs_of
@@ -141,5 +142,4 @@ def _limit(option: str | None, operation: str = "migration") -> float | None:
 
 @cached_per_facts
 def _datacenter_option(cluster: Cluster) -> str | None:
-    options = (node[BANDWIDTH_LIMITS].or_none for node in cluster.responding_nodes)
-    return next((option for option in options if option is not None), None)
+    return Seen.first_read("datacenter.cfg", (node[BANDWIDTH_LIMITS] for node in cluster.responding_nodes)).or_none

@@ -118,13 +118,9 @@ def is_running_on_target(cluster: Cluster, guest: TargetedGuest) -> bool:
 
 def has_quorum(cluster: Cluster, *, node: str) -> Verdict:
     """Check that *node* has responded and is a quorate cluster member."""
-    if not any(member.name == node for member in cluster.responding_nodes):
+    if not cluster.node(node).responded:
         return unmet(f"{node} could not be read")
-    return (
-        MET
-        if any(member.name == node for member in cluster.quorate_nodes)
-        else unmet(f"{node} is not a quorate cluster member")
-    )
+    return MET if cluster.is_quorate_member(node) else unmet(f"{node} is not a quorate cluster member")
 
 
 def is_quorate_and_owners_agree(cluster: Cluster, *, node: str) -> Verdict:

@@ -7,11 +7,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from parsers.task_index import Task
-from pvefleet.facts.guests.marks import GUEST_MARKS, MarkedGuest
+from pvefleet.facts.guests.marks import MarkedGuest
+from pvefleet.facts.guests.tasks import CONSOLE_TASKS
 from pvefleet.model import cluster_health
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.inventory import CLONE_LOCKS, CLONE_TASKS, CONSOLE_TASKS, held_by_backup
+from pvefleet.model.guests.inventory import CLONE_LOCKS, CLONE_TASKS, held_by_backup
 from pvefleet.model.runs.detached_tasks import is_not_running, task_on
 from pvefleet.model.verdict import MET, Verdict, blocked, failed_permanently, unmet
 
@@ -38,11 +39,11 @@ class _Index:
 
 @cached_per_facts
 def _index(cluster: Cluster) -> _Index:
-    marks_by_node = [(node.name, marks) for node in cluster.responding_nodes if (marks := node.get(GUEST_MARKS))]
+    nodes = cluster.responding_nodes
     return _Index(
-        {(name, guest.vmid): guest for name, marks in marks_by_node for guest in marks.guests.or_else(())},
-        frozenset().union(*(marks.syncing.or_else(()) for _, marks in marks_by_node)),
-        tuple(task for _, marks in marks_by_node for task in marks.tasks.or_else(())),
+        {(node.name, guest.vmid): guest for node in nodes for guest in node.marked_guests.or_else(())},
+        frozenset().union(*(node.syncing_vmids.or_else(()) for node in nodes)),
+        tuple(task for node in nodes for task in node.awaited_tasks.or_else(())),
     )
 
 
@@ -51,15 +52,9 @@ def marked_guest(cluster: Cluster, *, node: str, vmid: int) -> MarkedGuest | Non
     return _index(cluster).guests.get((node, vmid))
 
 
-def _has_listed_guests(cluster: Cluster, node: str) -> bool:
-    owner = cluster.responding_node(node)
-    marks = owner.get(GUEST_MARKS) if owner else None
-    return marks is not None and marks.guests.is_read
-
-
 def why_unread(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
     """Return the verdict of a check that lacks the guest's configuration. A guest that has left does not come back."""
-    if _has_listed_guests(cluster, node) and marked_guest(cluster, node=node, vmid=vmid) is None:
+    if cluster.node(node).marked_guests.is_read and marked_guest(cluster, node=node, vmid=vmid) is None:
         return blocked(f"guest {vmid} is no longer on {node}")
     return unmet(f"the configuration of guest {vmid} could not be read on {node}")
 
@@ -75,14 +70,14 @@ def is_free_to_change(cluster: Cluster, *, node: str, vmid: int, removable_locks
         return writable
     guest = marked_guest(cluster, node=node, vmid=vmid)
     if guest is None:
-        if not _has_listed_guests(cluster, node):
+        if not cluster.node(node).marked_guests.is_read:
             return unmet(f"the guests on {node} could not be read")
         return failed_permanently(f"guest {vmid} is no longer on {node}")
     name = f"{TYPE_LABELS[guest.type]} {vmid}"
     if guest.conf is None:
         return failed_permanently(f"the configuration of {name} could not be parsed: {guest.problem}")
     lock = guest.conf.get("lock")
-    if lock and not cluster.node(node)[GUEST_MARKS].tasks.is_read:
+    if lock and not cluster.node(node).awaited_tasks.is_read:
         return unmet(f"{name} is locked ({lock}), and the running tasks on {node} could not be read")
     if lock and lock_holding_tasks(cluster, guest):
         return unmet(f"{name} is locked ({lock})")
@@ -93,7 +88,7 @@ def is_free_to_change(cluster: Cluster, *, node: str, vmid: int, removable_locks
 
 def is_not_locked_by_task(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
     """Check that no running task holds the guest's lock on *node*. A stale lock passes, and so does a missing guest."""
-    if not _has_listed_guests(cluster, node):
+    if not cluster.node(node).marked_guests.is_read:
         return unmet(f"the guests on {node} could not be read")
     guest = marked_guest(cluster, node=node, vmid=vmid)
     if guest and guest.conf and (lock := guest.conf.get("lock")) and lock_holding_tasks(cluster, guest):

@@ -66,7 +66,7 @@ def _by_guest(cluster: Cluster) -> Mapping[tuple[str, str], Sequence[PowerTask]]
     found: dict[tuple[str, str], list[PowerTask]] = {}
     for node in cluster.responding_nodes:
         running = node.running_tasks.or_else(())
-        listing = seen.or_none if (seen := node.get(GUEST_TASKS)) else None
+        listing = node.recent_guest_tasks.or_none
         for upid in sorted((task.upid for task in running), key=lambda upid: upid.starttime):
             if match := _TYPE.fullmatch(upid.type):
                 age = max(0.0, listing.clock - upid.starttime) if listing else None

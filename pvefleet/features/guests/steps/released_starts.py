@@ -27,7 +27,7 @@ from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.pending_imports import blocking_import_findings
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
-from pvefleet.model.ha.state import HaModel
+from pvefleet.model.ha.state import HaModel, is_wanted_by_ha
 from pvefleet.model.membership import unresponsive_members
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.standing import Standing
@@ -35,7 +35,6 @@ from pvefleet.model.services import ServiceState
 
 READS: Reads = frozenset({GUESTS, HA, MACHINE_STATES})
 """The sections that show which guests start."""
-_STARTED = (None, "started", "enabled")
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -166,13 +165,13 @@ class ReleasedStarts:
 
 def _waiting_guests(node: ClusterNode) -> Sequence[int] | None:
     """Return the guests for which the node's ``startall`` waits; None if they are unknown."""
-    states = node[MACHINE_STATES].or_none
+    states = node.guest_states.or_none
     return None if states is None else states.waiting_guests
 
 
 def _left_to_ha(ha: HaModel, node: ClusterNode) -> set[int]:
     """Return the guests that ``startall`` skips, whether it reads the node's own HA resources or the cluster's."""
-    files = node[HA].files.or_none
+    files = node.ha_files.or_none
     cluster = tuple(ha.resources.or_else({}).values())
     own = cluster if files is None or not files.resources.is_read else files.resources.value
     return _managed(cluster) & _managed(own)
@@ -192,7 +191,7 @@ def _ha_starts(ha: HaModel, gaining: Sequence[str], present: Sequence[str]) -> I
         return
     for sid, resource in ha.resources.or_else({}).items():
         service, owner = ha.services.get(sid), ha.owner(resource.vmid)
-        if owner is None or resource.state not in _STARTED or (service and service.state == "error"):
+        if owner is None or not is_wanted_by_ha(resource) or (service and service.state == "error"):
             continue
         # A frozen resource waits for its own node.
         is_recovered = not ha.quorate and owner[0] not in present and not (service and service.state == "freeze")
@@ -263,7 +262,7 @@ def _has_cluster_vmid(cluster: Cluster, instance: Instance) -> bool:
 def _other_owner(cluster: Cluster, start: _Start) -> str:
     """Return a clause if the quorate partition does not assign the guest to the member that would start it."""
     ha = cluster.ha
-    is_authoritative = any(node.name == ha.source_node for node in cluster.quorate_nodes)
+    is_authoritative = cluster.is_quorate_member(ha.source_node)
     if not ha.guests.is_read or not is_authoritative or start.owner in cluster.outside_hosts:
         return ""
     if (owner := ha.owner(start.vmid)) is None:

@@ -8,11 +8,12 @@ from datetime import UTC, datetime
 from enum import IntEnum
 
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
+from pvefleet.facts.guests.tasks import GuestTask
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.ha.state import is_wanted_by_ha
 
 _HA_TYPES = {"qemu": "vm", "lxc": "ct"}
 _HA_TRANSITIONS = frozenset({"migrate", "relocate", "request_start", "request_start_balance", "request_stop"})
@@ -120,7 +121,7 @@ class _Observer:
         """The running task by guest ID; by node name for a task that handles all guests of that node."""
         self._finished_tasks: dict[int | None, list[_FinishedTask]] = {}
         for node in cluster.responding_nodes:
-            if not ((seen := node.get(GUEST_TASKS)) and (listing := seen.or_none)):
+            if (listing := node.recent_guest_tasks.or_none) is None:
                 continue
             self._tasks_read.add(node.name)
             for task in listing.tasks:
@@ -202,7 +203,7 @@ class _Observer:
         state = f"HA state: {service.state}" + (f" to {service.target}" if service.target else "")
         if service.state in _HA_TRANSITIONS:
             return Outlook.IN_TRANSITION if ha.has_active_master else Outlook.UNDECIDED, state
-        if (resource.state in (None, "started", "enabled")) != promise.running:
+        if is_wanted_by_ha(resource) != promise.running:
             # A request to stop may still be in the CRM's queue, but a request to start changes the resource itself.
             stays_stopped = promise.running and service.state == "stopped"
             return (
