@@ -8,7 +8,6 @@ from dataclasses import dataclass, replace
 from parsers.ha_resources_cfg import HaResource
 from parsers.manager_status import ServiceStatus
 from pvefleet.core.findings.failover import HA_NOT_RECOVERING
-from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.features.failover.decision import Decision, NotMoved, Risk
 from pvefleet.features.failover.placement import PlacementTerms, place_guests
 from pvefleet.features.failover.starts import (
@@ -31,10 +30,10 @@ from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.evidence.last_write import LastWriteBounds, last_write_bounds
 from pvefleet.model.guests.guest import Guest, GuestInventory
-from pvefleet.model.ha.state import HaModel, ha_model_for_forecast
+from pvefleet.model.ha.state import HaModel, ha_model_for_forecast, is_wanted_by_ha
 from pvefleet.model.quorum.departure import left_membership_at
 from pvefleet.model.quorum.timers import configured_timers, derive_timeouts
-from pvefleet.model.replicas.jobs import effective_target
+from pvefleet.model.replicas.jobs import cluster_time, effective_target
 
 _NOT_RECOVERED = {
     "error": "the HA resource is in the error state, so HA does not recover it",
@@ -180,11 +179,6 @@ def candidate_nodes(cluster: Cluster, options: FailoverOptions) -> tuple[TargetN
     return found
 
 
-def cluster_time(cluster: Cluster) -> float:
-    """Return the Unix time of a quorate node, or 0 if none was read."""
-    return next((node[REPLICATION].clock for node in cluster.quorate_nodes if node.has(REPLICATION)), 0.0)
-
-
 def _unmovable_guests(cluster: Cluster, inventory: GuestInventory, lost: str) -> Mapping[int, str]:
     """Return, by VMID, why a guest must not be moved under any circumstances."""
     found = {
@@ -222,8 +216,3 @@ def _why_not_recovered(resource: HaResource, service: ServiceStatus | None) -> s
     if resource.state == "disabled":
         return "the HA resource is disabled, so HA does not recover it"
     return _NOT_RECOVERED[service.state] if service and service.state in _NOT_RECOVERED else ""
-
-
-def is_wanted_by_ha(resource: HaResource) -> bool:
-    """Return whether HA would run the guest. HA starts its guests regardless of ``onboot``."""
-    return resource.state in (None, "started", "enabled")

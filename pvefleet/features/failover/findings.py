@@ -33,7 +33,7 @@ from pvefleet.core.findings.guests import RUNS_WITHOUT_CONF
 from pvefleet.core.formatting import count
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import GuestMove
-from pvefleet.features.failover.decide import FailoverOptions, cluster_time, decide_failover
+from pvefleet.features.failover.decide import FailoverOptions, decide_failover
 from pvefleet.features.failover.decision import Decision, Rejected, Relocated
 from pvefleet.features.guests.placement.fit import doubt_findings
 from pvefleet.features.guests.placement.host_tuning import host_tuning_findings
@@ -43,6 +43,7 @@ from pvefleet.model.membership import Membership, unresponsive_members
 from pvefleet.model.nodes.references import REPLICATION_CFG, find_node_references, is_ssh_key_of
 from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.quorum.departure import left_membership_at
+from pvefleet.model.replicas.jobs import cluster_time
 
 _SAME_TIME_SECONDS = 60
 """Replicas whose times differ by at most this many seconds count as being from the same point in time."""

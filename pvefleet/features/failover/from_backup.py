@@ -36,7 +36,7 @@ def restore_advice(cluster: Cluster, options: FailoverOptions, vmids: Sequence[i
         yield manual_step(f"repair {lost}, or move its disks to another server: they have the only copy")
     if not newest:
         return
-    now = max((node.machine.value.clock for node in cluster.responding_nodes if node.machine.or_none), default=0.0)
+    now = max((machine.clock for machine in cluster.machines.values()), default=0.0)
     age = f"{'up to ' if len(newest) > 1 else ''}{span(max(0.0, now - min(newest.values())))}"
     yield remark(f"no replica of {format_vmids(list(newest))}; the newest backup is {age} old")
     *later, first = _restore_commands(cluster, options, list(newest))

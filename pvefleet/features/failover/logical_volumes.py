@@ -7,15 +7,8 @@ from itertools import count
 
 from parsers.storage_cfg import Storage
 from pvefleet.core.storage.naming import base_name
-from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, unmet
-
-
-def listed_names(cluster: Cluster, node: str, storage: str) -> frozenset[str] | None:
-    """Return the names of the volumes on a local storage of *node*, or None if the storage was not listed."""
-    seen = cluster.node(node)[LOCAL_VOLUMES].or_else({}).get(storage)
-    return seen.or_none if seen else None
 
 
 def new_paths(disk: str, storage: Storage, existing: Collection[str]) -> dict[str, str]:
@@ -36,7 +29,7 @@ def check_paths(
     """Check which logical volumes exist on *node*. Each is given as its storage and its path."""
     for should_exist, volumes in ((True, present), (False, absent)):
         for storage, path in volumes:
-            names = listed_names(cluster, node, storage)
+            names = cluster.node(node).volumes_on(storage).or_none
             if names is None:
                 return unmet(f"storage {storage} on {node} could not be listed")
             if (base_name(path) in names) != should_exist:

@@ -43,7 +43,7 @@ from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.failover import data_loss, from_backup
 from pvefleet.features.failover import findings as failover_findings
 from pvefleet.features.failover import jobs as failover_jobs
-from pvefleet.features.failover.decide import FailoverOptions, cluster_time, decide_failover, last_possible_write
+from pvefleet.features.failover.decide import FailoverOptions, decide_failover, last_possible_write
 from pvefleet.features.failover.decision import Decision, Relocated
 from pvefleet.features.failover.import_steps import end_imports_step, verify_replicas_step, with_rollback_after_import
 from pvefleet.features.failover.migration_targets import waiting_target_findings
@@ -69,6 +69,7 @@ from pvefleet.features.ha.release_guests import ResourceInError
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.black_box import last_seen_findings
 from pvefleet.model.quorum import departure
+from pvefleet.model.replicas.jobs import cluster_time
 from pvefleet.model.runs.storage import prefer_writable
 
 _NOT_RECORDED = "not recorded for the failback: the record of owed starts could not be read"

@@ -34,7 +34,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.features.failover.logical_volumes import check_paths, listed_names, new_paths
+from pvefleet.features.failover.logical_volumes import check_paths, new_paths
 from pvefleet.features.guests import rescue
 from pvefleet.features.guests.listing import selector_scope
 from pvefleet.features.guests.old_volumes import READS as OLD_VOLUME_READS
@@ -105,7 +105,7 @@ def _volumes_of_restored_guests(cluster: Cluster, node: str, selector: str) -> I
         for volume in old.to_salvage:
             storage = view.storages.value[volume.partition(":")[0]]
             if not is_local_zfs(storage):
-                paths = new_paths(volume_name(volume), storage, listed_names(cluster, node, storage.id) or ())
+                paths = new_paths(volume_name(volume), storage, cluster.node(node).volumes_on(storage.id).or_else(()))
                 yield from (SalvagedVolume(old.vmid, *pair, lvm_storage=storage.id) for pair in paths.items())
             elif pool and (dataset := dataset_of(volume, view.storages.value)) in pool.datasets:
                 yield _salvaged_volume(old.vmid, dataset, pool)

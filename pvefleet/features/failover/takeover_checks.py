@@ -8,7 +8,6 @@ from dataclasses import replace
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.commands import REFUSED
 from pvefleet.facts.guests.machine_states import RUNNING
-from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.guests.real_state import machine_state
 from pvefleet.features.guests.steps.gates import (
@@ -41,7 +40,7 @@ def owned_by_source_or_target(cluster: Cluster, *, lost: str, guests: Iterable[T
 
 def is_down_or_rejoined(cluster: Cluster, *, node: str) -> Verdict:
     """Check that *node* is confirmed down, or has rejoined and agrees on the owners. Otherwise it may run guests."""
-    if any(member.name == node for member in cluster.quorate_nodes):
+    if cluster.is_quorate_member(node):
         return MET if unanimous_owners(cluster).is_read else OWNERS_DISAGREE
     return are_confirmed_down(cluster, names=(node,))
 
@@ -114,8 +113,7 @@ def starts_have_ended(cluster: Cluster, *, guests: Sequence[TargetedGuest], key:
     held: dict[str, list[int]] = {}
     missing: list[int] = []
     for guest in guests:
-        node = cluster.responding_node(guest.target)
-        if not (node and node[TASKS].is_read):
+        if not cluster.node(guest.target).detached_tasks.is_read:
             return unmet(f"the background tasks on {guest.target} could not be read")
         task = task_on(cluster, node=guest.target, task=task_name("start", guest, key))
         if task is not None and task.running:

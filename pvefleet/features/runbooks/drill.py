@@ -30,7 +30,7 @@ from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.features.failover.decide import cluster_time, decide_default_failover
+from pvefleet.features.failover.decide import decide_default_failover
 from pvefleet.features.failover.decision import NotMoved, Relocated
 from pvefleet.features.failover.forecast import later_start_obstacles
 from pvefleet.features.failover.start_steps import failover_waves
@@ -67,7 +67,7 @@ from pvefleet.model.guests.guest import Guest
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 from pvefleet.model.quorum.timers import cluster_timers
-from pvefleet.model.replicas.jobs import ReplicationView, effective_target
+from pvefleet.model.replicas.jobs import ReplicationView, cluster_time, effective_target
 
 DRILL_SECTIONS = (
     *(GUESTS, GUEST_CONFIGS, REPLICATION, HA, BLACK_BOX),

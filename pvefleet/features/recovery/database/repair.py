@@ -377,7 +377,7 @@ def _has_ended_in(cluster: Cluster, node: str, repair: str, states: tuple[str, .
     check = node_facts[DATABASE_CHECK].or_none
     if task and task.running:
         return unmet(f"{node}: {task.last_line or 'the repair has started'}")
-    if check is None or not node_facts[TASKS].is_read:
+    if check is None or not node_facts.detached_tasks.is_read:
         return unmet(f"the state of the repair on {node} could not be read")
     is_half_done = repair in check.repairs and sources.has_defect(check.copy, "interrupted")
     if check.repairs.get(repair, "") in states and not is_half_done:

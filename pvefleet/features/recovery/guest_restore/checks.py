@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from pvefleet.core.copy_progress import describe_progress
 from pvefleet.core.failure_reason import is_archive_damage
 from pvefleet.engine.commands import REFUSED
-from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.features.guest_power.checks import can_start_guests
 from pvefleet.features.guests.steps import gates
@@ -95,7 +94,7 @@ def has_receipt(cluster: Cluster, *, node: str, receipts: Sequence[str]) -> Verd
 
 def is_online(cluster: Cluster, *, node: str) -> Verdict:
     """Check that *node* is not known to be down, so that its tasks are worth waiting for."""
-    if node in offline_nodes(cluster) and all(member.name != node for member in cluster.responding_nodes):
+    if node in offline_nodes(cluster) and not cluster.node(node).responded:
         return Verdict(False, f"{node} has left the cluster", final=True, needs_second_poll=True)
     return MET
 
@@ -145,7 +144,7 @@ def no_native_restore_runs(cluster: Cluster, *, node: str, vmid: int) -> Verdict
     Such a task can outlive the script that started it. When it fails, it deletes the configuration and the volumes of
     the VMID by name, whichever guest they belong to by then.
     """
-    for task in cluster.node(node)[GUEST_MARKS].tasks.value:
+    for task in cluster.node(node).awaited_tasks.value:
         if task.upid.type in ("qmrestore", "vzrestore") and task.upid.id == str(vmid):
             return unmet(f"the Proxmox VE task that restores guest {vmid} is still running on {node}")
     return MET

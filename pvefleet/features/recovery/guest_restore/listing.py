@@ -66,7 +66,7 @@ def backup_list(
     """
     found, inventory = restore_points(cluster), cluster.guest_inventory
     selection, existing = _select(cluster, selector, configs), {guest.vmid: guest for guest in inventory.guests}
-    now = int(datetime.fromisoformat(cluster.taken_at).timestamp())
+    now = cluster.polled_at
     guests, shown = [], []
     for vmid in selection.vmids:
         everywhere = found.by_vmid.get(vmid, ())

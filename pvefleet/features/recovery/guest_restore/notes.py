@@ -193,7 +193,7 @@ def _attach_notes(guest: RestoredGuest, backup: ChosenBackup) -> Iterator[NextSt
 
 def leftover_notes(cluster: Cluster, guests: Sequence[RestoredGuest], key: str) -> Iterator[NextStep]:
     """Yield a note for each volume that a failed restore has left. The facts must hold TASKS and GUEST_CONFIGS."""
-    read = {node.name for node in cluster.responding_nodes if node[TASKS].is_read}
+    read = {node.name for node in cluster.responding_nodes if node.detached_tasks.is_read}
     if unread := sorted({guest.node for guest in guests} - read):
         yield native_step(
             f"the tasks on {listed(unread)} could not be read, so it is unknown whether a failed restore "

@@ -24,8 +24,7 @@ from pvefleet.core.formatting import listed, span
 from pvefleet.core.statements import off_option
 from pvefleet.core.storage.types import is_local_zfs
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.backup.jobs import BACKUP_JOBS
-from pvefleet.features.failover.decide import cluster_time
+from pvefleet.facts.observation import Seen
 from pvefleet.features.guests.comparison.compare import compare_with_config
 from pvefleet.features.guests.comparison.disks import missing_disks
 from pvefleet.features.guests.comparison.findings import data_finding, doubt_findings
@@ -47,6 +46,7 @@ from pvefleet.model.guests.guest import Guest
 from pvefleet.model.guests.identity import guest_uid
 from pvefleet.model.guests.ownership import confirmed_owners
 from pvefleet.model.quorum.expected_votes import are_confirmed_down
+from pvefleet.model.replicas.jobs import cluster_time
 from pvefleet.model.replicas.target_only import pool_of, unavailable_for_guest
 from pvefleet.model.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
 from pvefleet.model.replicas.volumes import (
@@ -208,8 +208,7 @@ def has_same_devices(backup: ChosenBackup, guest: Guest | None) -> bool:
 
 def disabled_backup_jobs_findings(cluster: Cluster, held: Sequence[Guest]) -> Iterator[Finding]:
     """Yield a finding for each backup job that holding these guests disables for all its other guests too."""
-    lists = (node[BACKUP_JOBS].or_none for node in cluster.deciding_nodes)
-    for job in next((jobs for jobs in lists if jobs is not None), ()):
+    for job in Seen.first_read("the backup jobs", (node.backup_jobs for node in cluster.deciding_nodes)).or_else(()):
         if job.pool:
             included = [guest.vmid for guest in held if guest.pool == job.pool]
         elif job.id.startswith("vzdump.cron:"):
@@ -340,7 +339,7 @@ def _has_survived(cluster: Cluster, guest: Guest, volume: str, storages: Mapping
     name, pool = volume.partition(":")[0], pool_of(cluster, guest.node)
     if name in storages and is_local_zfs(storages[name]) and pool is not None:
         return dataset_of(volume, storages) in pool.datasets
-    visible = next((node[HELD_VOLUMES].or_none for node in cluster.responding_nodes if node.name == guest.node), None)
+    visible = cluster.node(guest.node)[HELD_VOLUMES].or_none
     return volume in visible.by_storage[name] if visible and name in visible.by_storage else None
 
 

@@ -14,11 +14,10 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import Standby
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.backup.other_site import SiteGuests, link_of
-from pvefleet.features.guests.backup.restore_points import restore_points
+from pvefleet.features.guests.backup.restore_points import node_listings, restore_points
 from pvefleet.features.guests.listing import selector_scope
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.selector import Candidate, SelectorScope, TermKind, parse, select
-from pvefleet.features.guests.sources.backups import RESTORE_POINTS
 from pvefleet.features.recovery.guest_restore.choice import points_of
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.model.cluster import Cluster
@@ -73,7 +72,7 @@ def _awaiting_restore(cluster: Cluster, options: RestoreOptions, source_guests: 
 
 def source_storage_finding(cluster: Cluster, source: Standby) -> Finding | None:
     """Return a finding if the storage with the other cluster's backups is not named, or not an enabled one."""
-    listings = [value for node in cluster.responding_nodes if (value := node[RESTORE_POINTS].or_none)]
+    listings = node_listings(cluster)
     names = sorted({listing.storage for value in listings for listing in value.listings})
     if source.backups in names or (source.backups and not listings):
         return None

@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import UsageError
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.features.guests.backup.restore_points import restore_points
 from pvefleet.features.recovery.guest_restore.choice_command import find_backups
@@ -38,7 +37,7 @@ def restore_test(fleet: Fleet, options: RestoreOptions, agent_timeout: int) -> R
     uses = (*_uses_by_backups_and_pools(cluster), *_uses_by_volumes_and_jobs(more_facts))
     used_ids = {vmid: use for vmid, use in uses if vmid >= FIRST_SPARE_ID or vmid == options.as_id}
     token = fleet.environment.nonce()[:16]
-    jobs = (job for node in more_facts.responding_nodes for job in node[BACKUP_JOBS].or_else(()))
+    jobs = (job for node in more_facts.responding_nodes for job in node.backup_jobs.or_else(()))
     for_all = tuple(sorted({job.id for job in jobs if job.enabled and job.all_guests}))
     return RunRestoreTests(
         TrialRequest(options, choice, token, agent_timeout, tuple(sorted(used_ids.items())), for_all)
@@ -49,16 +48,16 @@ def _uses_by_backups_and_pools(cluster: Cluster) -> Iterator[tuple[int, str]]:
     for vmid, points in restore_points(cluster).by_vmid.items():
         yield vmid, f"the backup {points[0].volid} exists"
     for node in cluster.responding_nodes:
-        for pool in node[GUEST_CONFIGS].pools.or_else(()):
+        for pool in node.guest_pools.or_else(()):
             yield from ((vmid, f"the VMID is a member of pool {pool.name}") for vmid in pool.vmids)
 
 
 def _uses_by_volumes_and_jobs(cluster: Cluster) -> Iterator[tuple[int, str]]:
     """A storage that was not read is harmless: the node lists the target storage again, and frees nothing elsewhere."""
     for node in cluster.responding_nodes:
-        for job in node[BACKUP_JOBS].or_else(()):
+        for job in node.backup_jobs.or_else(()):
             yield from ((vmid, f"backup job {job.id} includes the VMID") for vmid in job.vmids)
-        for storage in node[VOLUMES].or_else(()):
+        for storage in node.volume_listings.or_else(()):
             for name in storage.names:
                 if owner := _VOLUME_OWNER.search(name):
                     yield int(owner[1]), f"the volume {storage.storage}:{name} exists on {node.name}"

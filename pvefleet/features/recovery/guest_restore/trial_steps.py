@@ -15,6 +15,7 @@ from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.detached import UNIT as TASK_UNIT
 from pvefleet.features.guest_power.checks import can_start_guests
+from pvefleet.features.guests.backup.restore_tests import active_test, tests_recorded_on
 from pvefleet.features.guests.sources.trials import (
     ACTIVE_RESTORE_TEST,
     FOLDER,
@@ -106,7 +107,7 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
 
 def result_of(cluster: Cluster, plan: TrialPlan) -> TrialResult | None:
     """Return the newest result that this run has recorded for the guest, or None."""
-    records = cluster.node(plan.node)[RESTORE_TESTS].or_none
+    records = tests_recorded_on(cluster.node(plan.node)).or_none
     results = records.results.get(plan.vmid, ()) if records else ()
     return next((result for result in reversed(results) if result.token == plan.token), None)
 
@@ -114,14 +115,13 @@ def result_of(cluster: Cluster, plan: TrialPlan) -> TrialResult | None:
 def _was_read(cluster: Cluster, plan: TrialPlan) -> Verdict:
     if not (online := is_online(cluster, node=plan.node)).met:
         return replace(online, why=f"{online.why}; when it returns, its timer removes any test guest")
-    seen = next((node.get(ACTIVE_RESTORE_TEST) for node in cluster.nodes if node.name == plan.node), None)
-    if seen is None or seen.problem is not None:
+    if active_test(cluster.node(plan.node)).problem:
         return unmet(f"the state of the restore test on {plan.node} could not be read")
     return MET
 
 
 def _own_test(cluster: Cluster, plan: TrialPlan) -> ActiveTrial | None:
-    test = cluster.node(plan.node)[ACTIVE_RESTORE_TEST].or_none
+    test = active_test(cluster.node(plan.node)).or_none
     return test if test and (test.token, test.vmid) == (plan.token, plan.vmid) else None
 
 
@@ -138,7 +138,7 @@ def node_is_idle(cluster: Cluster, *, plan: TrialPlan) -> Verdict:
     """Check that the node has no other test, and no leftovers of an earlier attempt at this test."""
     if not (read := _was_read(cluster, plan)).met:
         return read
-    test = cluster.node(plan.node)[ACTIVE_RESTORE_TEST].or_none
+    test = active_test(cluster.node(plan.node)).or_none
     if test is None or (_own_test(cluster, plan) and not test.started):
         return MET
     if test.problem:
@@ -188,7 +188,7 @@ def has_passed(cluster: Cluster, *, plan: TrialPlan) -> Verdict:
         return MET
     if not (read := _was_read(cluster, plan)).met:
         return read
-    if cluster.node(plan.node)[RESTORE_TESTS].or_none is None:
+    if tests_recorded_on(cluster.node(plan.node)).or_none is None:
         return unmet(f"the results of restore tests could not be read on {plan.node}")
     test = _own_test(cluster, plan)
     if not is_not_running(cluster, node=plan.node, task=TASK).met:

@@ -22,7 +22,6 @@ from pvefleet.features.recovery.node_restore.situation import (
     Mode,
     Situation,
     addresses_on,
-    interfaces_of,
     ip_addresses,
     is_empty_and_alone,
     is_running_member,
@@ -129,7 +128,7 @@ def _old_node_findings(situation: Situation, stated_off: Collection[str]) -> Ite
     name = situation.node.name
     if signs := [*membership_signs(situation.facts, name), *situation.inputs.signs_of_life.get(name, ())]:
         yield SIGN_OF_LIFE.finding(name, f"the old {name} shows signs of life", signs, fix=_POWER_OFF)
-    elif name not in stated_off and not is_same_hardware(situation.host, interfaces_of(situation.node)):
+    elif name not in stated_off and not is_same_hardware(situation.host, situation.node.interfaces.value):
         has_macs = situation.host is not None and situation.host.nics is not None
         why = "the host has none of its MAC addresses" if has_macs else "the backup lacks its MAC addresses"
         yield kinds.OLD_SERVER_NOT_OFF.finding(name, f"the old server of {name} may still be running: {why}")
@@ -235,7 +234,7 @@ def _installation_findings(situation: Situation) -> Iterator[Finding]:
 def _network_findings(situation: Situation) -> Iterator[Finding]:
     node, (plan, problems) = situation.node, situation.network
     if problems:
-        nics = [f"{nic.name} {nic.mac} {nic.state}" for nic in interfaces_of(node) if nic.mac and not nic.kind]
+        nics = [f"{nic.name} {nic.mac} {nic.state}" for nic in node.interfaces.value if nic.mac and not nic.kind]
         evidence = [*problems[1:], *([f"NICs of the host: {', '.join(nics)}"] if nics else [])]
         yield kinds.NETWORK_DOES_NOT_FIT.finding(node.name, problems[0], evidence)
         return

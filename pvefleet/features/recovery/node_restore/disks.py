@@ -6,9 +6,8 @@ from collections.abc import Collection, Sequence
 
 from parsers.storage_cfg import Storage
 from pvefleet.core.storage.types import is_local_zfs, type_of
-from pvefleet.facts.guests.held import HELD_GUESTS, HeldGuest
+from pvefleet.facts.guests.held import HeldGuest
 from pvefleet.facts.guests.replica_files import REPLICA_FILES
-from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.comparison import compare
 from pvefleet.features.guests.comparison.model import Comparison
@@ -30,7 +29,7 @@ def is_releasable(held: HeldGuest) -> bool:
 
 def disk_problem(cluster: Cluster, node: ClusterNode, vmid: int, comparison: Comparison) -> str:
     """Return why the guest of *node* must stay held, or an empty string. See also :func:`open_doubt`."""
-    held = node[HELD_GUESTS].value.get(vmid)
+    held = node.held_guests.value.get(vmid)
     if held and held.site:
         return f"it is held for cluster {held.site}, which may be running it; guest.start checks that and releases it"
     if held and not is_releasable(held):
@@ -55,8 +54,7 @@ def open_doubt(cluster: Cluster, vmid: int, comparison: Comparison, accepted: Co
 
 def are_all_lost(cluster: Cluster, guest: Guest) -> bool:
     """Check that the storages of the guest's node are available, and have none of the guest's disks."""
-    node, storages = cluster.responding_node(guest.node), cluster.storages.value
-    visible = node[HELD_VOLUMES].or_none if node else None
+    visible, storages = cluster.node(guest.node)[HELD_VOLUMES].or_none, cluster.storages.value
     volumes = [volume for volume in disk_volumes(guest.conf) if not volume.startswith("/")] if guest.conf else []
 
     def is_lost(volume: str) -> bool:
@@ -67,19 +65,21 @@ def are_all_lost(cluster: Cluster, guest: Guest) -> bool:
 
 
 def _volume_problem(cluster: Cluster, node: ClusterNode, vmid: int, volume: str) -> str:
-    visible, config = node[HELD_VOLUMES].or_none, node[REPLICATION_CONFIG]
-    if visible is None or not config.storages.is_read or not config.jobs.is_read:
+    visible = node[HELD_VOLUMES].or_none
+    if visible is None or not node.defined_storages.is_read or not node.replication_jobs.is_read:
         return f"the storages of {node.name} could not be read"
     if volume.startswith("/"):
         return "" if volume in visible.paths else f"{volume} is missing or empty on {node.name}"
-    storages, name = {storage.id: storage for storage in config.storages.value}, volume.partition(":")[0]
+    storages, name = {storage.id: storage for storage in node.defined_storages.value}, volume.partition(":")[0]
     if name not in visible.by_storage or name not in storages:
         return f"storage {name} is not available on {node.name}"
     if volume not in visible.by_storage[name]:
         return f"{volume} does not exist on {node.name}{_mount_caveat(storages[name])}"
     if not is_local_zfs(storages[name]):
         return ""
-    targets = [job.target for job in config.jobs.value.jobs if job.guest == vmid and job.target != node.pve_name]
+    targets = [
+        job.target for job in node.replication_jobs.value.jobs if job.guest == vmid and job.target != node.pve_name
+    ]
     problem = _replica_problem(cluster, node, dataset_of(volume, storages), targets, storages[name].nodes or ())
     return f"{volume} may be an outdated replica: {problem}" if problem else ""
 

@@ -11,7 +11,7 @@ from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.guests.held import HELD_GUESTS, HeldGuest
+from pvefleet.facts.guests.held import HeldGuest
 from pvefleet.features.guests.comparison.model import Difference
 from pvefleet.features.guests.comparison.staleness import holds_rebuilt_guests, is_from_rebuild
 from pvefleet.features.guests.comparison.unconfigured import owed_without_config
@@ -61,7 +61,7 @@ def guests_to_add(situation: Situation, named: Collection[int]) -> tuple[int, ..
 
 
 def _held(situation: Situation) -> Mapping[int, HeldGuest]:
-    recorded = situation.source[HELD_GUESTS].value if situation.source else {}
+    recorded = situation.source.held_guests.value if situation.source else {}
     return {vmid: held for vmid, held in recorded.items() if vmid not in ended_holds(situation.facts)}
 
 

@@ -255,7 +255,7 @@ class RestoreNode(Procedure[RestorePremise]):
 def _guest_advice(premise: RestorePremise, cluster: Cluster, name: str) -> Iterator[NextStep]:
     """Yield what to do about the replication jobs and the guests that the restore has disabled or held."""
     node = cluster.node(name)
-    config, held = node.replication_jobs.or_none, node[HELD_GUESTS].or_none
+    config, held = node.replication_jobs.or_none, node.held_guests.or_none
     enabled = {job.id for job in config.jobs if not job.disabled} if config else set()
     if disabled := [job for job in premise.jobs if job not in enabled]:
         yield pvefleet_step(

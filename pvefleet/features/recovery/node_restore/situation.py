@@ -7,21 +7,16 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import cached_property
+from typing import Any
 
 from parsers import corosync_conf
 from parsers.corosync_conf import CorosyncConf
 from parsers.errors import ParseError
-from parsers.ip_addr import Interface
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import node_name
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.held import HELD_GUESTS
-from pvefleet.facts.guests.replication import REPLICATION_CONFIG
-from pvefleet.facts.host.network import NETWORK
-from pvefleet.facts.observation import ProblemKind, observations_in
-from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.facts.observation import ProblemKind, Seen, observations_at
 from pvefleet.features.guests.comparison.compare import compare_with_config
 from pvefleet.features.guests.comparison.model import Archives, Comparison
 from pvefleet.features.recovery.backup.contents import Backup, BackupFile, HostFiles
@@ -83,11 +78,6 @@ def awaits_quorum(node: ClusterNode) -> bool:
     return state is not None and bool({"joining", "joined"} & state.stages) and "finished" not in state.stages
 
 
-def interfaces_of(node: ClusterNode) -> tuple[Interface, ...]:
-    """Return the network interfaces of *node*; none if they were not read."""
-    return node[NETWORK].interfaces.value
-
-
 def ip_addresses(addresses: Iterable[str]) -> tuple[str, ...]:
     """Return the IP addresses among *addresses* in their canonical form, without duplicates and loopback addresses."""
     found = []
@@ -101,7 +91,7 @@ def ip_addresses(addresses: Iterable[str]) -> tuple[str, ...]:
 
 def addresses_on(node: ClusterNode) -> tuple[str, ...]:
     """Return the IP addresses that *node* has now."""
-    return ip_addresses(address.address for interface in interfaces_of(node) for address in interface.addresses)
+    return ip_addresses(address.address for interface in node.interfaces.value for address in interface.addresses)
 
 
 class Situation:
@@ -123,7 +113,7 @@ class Situation:
                 ),
             )
         state = state_of(self.node)
-        if state is None or not self.node[NETWORK].interfaces.is_read:
+        if state is None or not self.node.interfaces.is_read:
             raise Refused(
                 f"cannot restore {name}: its state could not be read", hint=suggest(TaskCall("cluster.check"))
             )
@@ -134,15 +124,16 @@ class Situation:
         """Yield what the plan depends on, but could not be read."""
         node = self.node
         for member in (node, *filter(is_running_member, self.members)):
-            needed = (member[RESTORE_STATE], *((member[HELD_GUESTS],) if member is self.source else ()))
+            needed = (member[RESTORE_STATE], *((member.held_guests,) if member is self.source else ()))
             yield from (f"{seen.source} could not be read on {member.name}" for seen in needed if seen.problem)
         if self.mode is Mode.JOIN and self.source and not self.source.fingerprint.authkey:
             yield f"the corosync authkey could not be read on {self.source.name}"
-        if self.mode is not Mode.FINISH or not node[HELD_GUESTS].or_none:
+        if self.mode is not Mode.FINISH or not node.held_guests.or_none:
             return
-        for section in (node[HELD_VOLUMES], node[GUEST_CONFIGS].files, node[REPLICATION_CONFIG], node[ZFS]):
-            late = (seen for seen in observations_in(section) if seen.kind is ProblemKind.TIMED_OUT)
-            yield from (f"{seen.source} timed out on {node.name}" for seen in late)
+        configs = (node.config_files, node.replication_jobs, node.defined_storages)
+        sources: list[Seen[Any]] = [node[HELD_VOLUMES], *configs, *observations_at(node, ("zfs",))]
+        late = (seen for seen in sources if seen.kind is ProblemKind.TIMED_OUT)
+        yield from (f"{seen.source} timed out on {node.name}" for seen in late)
 
     @cached_property
     def is_fresh(self) -> bool:
@@ -166,7 +157,7 @@ class Situation:
         ]
         found.sort(
             key=lambda pair: (
-                not (pair[0].quorum.or_none and pair[0].quorum.value.quorate),
+                not pair[0].is_known_quorate,
                 not is_running_member(pair[0]),
                 -(pair[1].config_version or 0),
             )
@@ -256,7 +247,9 @@ class Situation:
         """The network configuration to apply, if any, and what prevents it."""
         if self.host is None or self._keep_network or "network" in self.state.stages or not network_files(self.host):
             return None, []
-        return plan_network(self.host, interfaces_of(self.node), self._nics, has_ovs="ovs-vsctl" in self.state.programs)
+        return plan_network(
+            self.host, self.node.interfaces.value, self._nics, has_ovs="ovs-vsctl" in self.state.programs
+        )
 
     @cached_property
     def owners(self) -> Mapping[int, tuple[str, str]]:

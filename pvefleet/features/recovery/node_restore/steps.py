@@ -13,7 +13,6 @@ from pvefleet.engine.consequences import QuorumGain
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep, DecisionStep, OnResume, Revert, Step
-from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.host.network import NETWORK
 from pvefleet.facts.runs.detached import TASKS
@@ -155,7 +154,7 @@ def are_disks_verified(cluster: Cluster, *, guest: PlacedGuest, accepted_doubts:
 
 
 def _stays_held(cluster: Cluster, *, guest: PlacedGuest, verified: Check) -> Verdict:
-    held = cluster.node(guest.node)[HELD_GUESTS].or_none
+    held = cluster.node(guest.node).held_guests.or_none
     if held is not None and guest.vmid not in held:
         return Verdict(True, "it is not held")
     verdict = verified(cluster)
