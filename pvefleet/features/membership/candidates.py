@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import NodeEntry, node_key
-from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.features.membership.preflight_records import Candidate
 from pvefleet.model.cluster import Cluster
 
@@ -44,7 +43,7 @@ def select_candidates(
 
 def with_default_link(cluster: Cluster, chosen: Sequence[Candidate]) -> tuple[Candidate, ...]:
     """Return *chosen* with a default link 0 for nodes without links: the node's resolved hostname, as in ``pvecm``."""
-    names = {node.name: node[PREFLIGHT].names.or_none for node in cluster.responding_nodes if node.has(PREFLIGHT)}
+    names = cluster.answers(lambda node: node.name_lookups)
     own_addresses = {name: resolved[0].addresses for name, resolved in names.items() if resolved}
     return tuple(
         replace(candidate, links=((0, own_addresses[candidate.name][0]),))

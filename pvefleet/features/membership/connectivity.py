@@ -11,7 +11,6 @@ from pvefleet.core.errors import OutcomeUnknown, TimedOut
 from pvefleet.core.node import Node, Outcome
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.core.report import LinkState
-from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.features.corosync.link_edit import link_port
 from pvefleet.features.membership.preflight_records import Candidate, LinkEnd, Pair, Pairs, Participant, Path
 from pvefleet.model.cluster import Cluster
@@ -20,6 +19,7 @@ from pvefleet.model.network.links import link_rows
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.ssh_trust import may_log_in
 from pvefleet.model.nodes.standing import cluster_conf, restrict_to_nodelist
+from pvefleet.model.quorum.expected_votes import offline_nodes
 
 LISTEN_SECONDS = 8.0
 """Maximum time that a node listens for datagrams. It stops early once all datagrams have arrived and been confirmed."""
@@ -159,7 +159,7 @@ def select_participants(cluster: Cluster, candidates: Sequence[Candidate]) -> tu
     record = cluster_conf(cluster)
     links = {node.name: node.addresses for node in record.conf.nodes if node.name} if record else {}
     cluster_nodes = {node.name for node in restrict_to_nodelist(cluster).nodes}
-    offline = _offline_nodes(cluster)
+    offline = offline_nodes(restrict_to_nodelist(cluster))
     chosen = {candidate.name: candidate.links for candidate in candidates}
     found = []
     for node in cluster.responding_nodes:
@@ -185,7 +185,8 @@ def supplement_from_facts(cluster: Cluster, pairs: Pairs) -> Pairs:
         if row.state is not LinkState.UNKNOWN
     }
     nodes = {node.name: node for node in cluster.responding_nodes}
-    offline = _offline_nodes(cluster)
+    # The corosync link state of an offline node says nothing about the network.
+    offline = frozenset(offline_nodes(restrict_to_nodelist(cluster)))
 
     def complete(pair: Pair) -> Pair:
         paths = pair.paths
@@ -200,16 +201,9 @@ def supplement_from_facts(cluster: Cluster, pairs: Pairs) -> Pairs:
     return replace(pairs, all=tuple(complete(pair) for pair in pairs.all))
 
 
-def _offline_nodes(cluster: Cluster) -> frozenset[str]:
-    """Return the listed nodes that are offline. Their corosync link state says nothing about the network."""
-    cluster_membership = restrict_to_nodelist(cluster).membership
-    online_ids = cluster_membership.main.members if cluster_membership.main else frozenset()
-    return frozenset(peer.name for peer in cluster_membership.peers if peer.nodeid not in online_ids)
-
-
 def _ssh_trusted(source: ClusterNode, target: ClusterNode, pair: Pair) -> bool | None:
-    source_keys = source[PREFLIGHT].keys.or_none
-    target_keys = target[PREFLIGHT].keys.or_none
+    source_keys = source.ssh_keys.or_none
+    target_keys = target.ssh_keys.or_none
     if source_keys is None or target_keys is None:
         return None
     host = find_own_address(target, target.pve_name)

@@ -132,7 +132,7 @@ def former_guest_findings(cluster: Cluster, node: ClusterNode, members: Sequence
         node.name,
         message,
         evidence,
-        fix=fix if node.has(REPLICATION) else (),
+        fix=fix if node.replication_jobs.was_polled else (),
         affected=[guest.vmid for guest in guests],
         member=members[0].name,
         name=node.pve_name,

@@ -137,22 +137,18 @@ class JoinCluster(Procedure[JoinPremise]):
             raise Refused(
                 f"{sources} cannot reach the API of {seed.name} on TCP port 8006; use --transport ssh instead"
             )
-        seed_facts = seed.get(PREFLIGHT)
-        if seed_facts is None or not seed_facts.keys.is_read or not seed_facts.fingerprint.is_read:
+        if not seed.ssh_keys.is_read or not seed.api_fingerprint.is_read:
             raise Refused(f"the SSH keys or the certificate fingerprint of {seed.name} could not be read")
-        if self.fingerprint and self.fingerprint.upper() != seed_facts.fingerprint.value:
-            raise Refused(
-                f"--fingerprint does not match the certificate of {seed.name}: {seed_facts.fingerprint.value}"
-            )
-        by_name = {node.name: node for node in cluster.nodes}
+        if self.fingerprint and self.fingerprint.upper() != seed.api_fingerprint.value:
+            raise Refused(f"--fingerprint does not match the certificate of {seed.name}: {seed.api_fingerprint.value}")
         member_names = {node.pve_name for node in existing}
-        unsorted = (_newcomer(cluster, joiner, by_name[joiner.name], existing) for joiner in pending)
+        unsorted = (_newcomer(cluster, joiner, cluster.node(joiner.name), existing) for joiner in pending)
         newcomers = tuple(sorted(unsorted, key=lambda newcomer: not newcomer.has_cluster_conf))
         return JoinPremise(
             through=seed.name,
             address=_member_address(seed),
-            host_keys=seed_facts.keys.value.host,
-            fingerprint=seed_facts.fingerprint.value,
+            host_keys=seed.ssh_keys.value.host,
+            fingerprint=seed.api_fingerprint.value,
             members=tuple(node.name for node in existing),
             votes=sum(node.votes for node in record.conf.nodes if node.name in member_names),
             newcomers=newcomers,
@@ -160,7 +156,7 @@ class JoinCluster(Procedure[JoinPremise]):
             timers=max_timers(
                 current_timers, derive_timeouts(configured_timers(record.conf, len(existing) + len(pending)))
             ),
-            quorate=bool(seed.quorum.or_none and seed.quorum.value.quorate),
+            quorate=seed.is_known_quorate,
         )
 
     def impact(self, premise: JoinPremise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
@@ -196,7 +192,7 @@ class JoinCluster(Procedure[JoinPremise]):
         Among otherwise equal members, those in *unreached*, which a newcomer cannot reach, come last.
         """
         alive = [node for node in existing if node.responded and self.through in ("", node.name)]
-        alive.sort(key=lambda node: (not (node.quorum.or_none and node.quorum.value.quorate), node.name in unreached))
+        alive.sort(key=lambda node: (not node.is_known_quorate, node.name in unreached))
         if not alive:
             if self.through and all(node.name != self.through for node in existing):
                 raise Refused(f"cannot join through {self.through}: that node is not a cluster member")
@@ -382,7 +378,7 @@ class JoinCluster(Procedure[JoinPremise]):
 
 
 def _newcomer(cluster: Cluster, candidate: Candidate, node: ClusterNode, members: Sequence[ClusterNode]) -> Newcomer:
-    keys = node[PREFLIGHT].keys.or_none
+    keys = node.ssh_keys.or_none
     if keys is None or not keys.user:
         raise Refused(
             f"root on {node.name} has no SSH key",
@@ -419,10 +415,8 @@ def _onboot_guests(premise: JoinPremise) -> list[int]:
 
 def _member_address(node: ClusterNode) -> str:
     """Return a member's address: its resolved hostname, or else the address of its first corosync link."""
-    member_list = node.members.or_none
-    own_ip = (
-        next((member.ip for member in member_list.nodes if member.name == node.pve_name), None) if member_list else None
-    )
+    members = node.members.value.nodes if node.members.is_read else ()
+    own_ip = next((member.ip for member in members if member.name == node.pve_name), None)
     conf = node.conf_running_file.or_none
     links = next((entry.addresses for entry in conf.conf.nodes if entry.name == node.pve_name), ()) if conf else ()
     if own_ip is None and not links:

@@ -11,7 +11,6 @@ from functools import partial
 
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.joining import JOIN_WILL_RESUME, LOGIN_PUBLIC_KEY_UNKNOWN, ONLY_MEMBER_MAY_SELF_FENCE
-from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.features.membership import preflight, preflight_network, preflight_node, removal
 from pvefleet.features.membership.preflight_records import Candidate, Pairs
 from pvefleet.model import cluster_health
@@ -169,14 +168,8 @@ def has_outdated_conf(cluster: Cluster, *, node: str) -> bool:
     """Return whether corosync refuses to run on *node* because corosync.conf changed during the join."""
     node_facts = cluster.node(node)
     own_conf = node_facts.conf_running_file.or_none
-    newest = max(
-        (
-            peer.conf_running_file.value.conf.config_version
-            for peer in cluster.responding_nodes
-            if peer.conf_running_file.or_none
-        ),
-        default=0,
-    )
+    files = cluster.answers(lambda peer: peer.conf_running_file).values()
+    newest = max((file.conf.config_version for file in files), default=0)
     return own_conf is not None and not node_facts.quorum.is_read and own_conf.conf.config_version < newest
 
 
@@ -199,10 +192,7 @@ def is_full_member(facts: Cluster, *, node: str) -> Verdict:
 
 def has_node_certificate(cluster: Cluster, *, node: str) -> Verdict:
     """Check that *node* has a node certificate. The join discards the old one along with the node's /etc/pve."""
-    preflight_facts = cluster.node(node).get(PREFLIGHT)
-    return (
-        MET if preflight_facts and preflight_facts.fingerprint.or_none else unmet(f"{node} has no node certificate yet")
-    )
+    return MET if cluster.node(node).api_fingerprint.or_none else unmet(f"{node} has no node certificate yet")
 
 
 def login_works(cluster: Cluster, *, node: str) -> Verdict:
@@ -239,7 +229,7 @@ def is_working_member(cluster: Cluster, *, node: str) -> Verdict:
     Such a node is not a leftover of a failed join, whatever other problems the cluster has.
     """
     node_facts, peer = cluster.node(node), cluster.membership.by_name(node)
-    if peer is None or not node_facts.quorum.is_read or not node_facts.quorum.value.quorate:
+    if peer is None or not node_facts.is_known_quorate:
         return unmet(f"{node} is not a quorate cluster member")
     missing_from = [
         viewer.name
@@ -279,5 +269,4 @@ def members_see_each_other(cluster: Cluster, *, others: Collection[str]) -> Verd
 
 
 def _authorized_keys(cluster: Cluster, name: str) -> frozenset[str] | None:
-    preflight_facts = cluster.node(name).get(PREFLIGHT)
-    return preflight_facts.keys.value.accepted if preflight_facts and preflight_facts.keys.or_none else None
+    return cluster.node(name).ssh_keys.map(lambda keys: keys.accepted).or_none

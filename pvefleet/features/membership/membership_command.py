@@ -16,7 +16,6 @@ from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.node import VIA_LOCAL
 from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.storage import PLAN_SECTIONS
 from pvefleet.features.membership.candidates import founder_first, select_candidates, with_default_link
 from pvefleet.features.membership.create import CreateCluster
@@ -118,14 +117,7 @@ def _login_key_on_workstation(entry: NodeEntry, cluster: Cluster) -> str:
     if entry.identity is not None and entry.openssh is None:
         return public_key_of(entry.identity)
     # ssh-agent offers its keys in order, so the login used the first key that the node authorizes.
-    node_keys = next(
-        (
-            node[PREFLIGHT].keys.or_none
-            for node in cluster.responding_nodes
-            if node.name == entry.name and node.has(PREFLIGHT)
-        ),
-        None,
-    )
+    node_keys = cluster.node(entry.name).ssh_keys.or_none
     offered = offered_public_keys(entry) if entry.openssh else agent_keys()
     return next((key for key in offered if node_keys is not None and key in node_keys.accepted), "")
 

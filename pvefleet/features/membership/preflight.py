@@ -29,7 +29,6 @@ from pvefleet.core.findings.preflight import (
 )
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.quorum.corosync import ConfFile
-from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.features.corosync.link_edit import link_addresses, link_numbers
 from pvefleet.features.guests.placement.transfer_fit import transfer_network_findings
 from pvefleet.features.membership import preflight_network, preflight_node
@@ -158,9 +157,9 @@ def _cluster_findings(
         # A join needs only the newcomer's links, so this is not a risk that the operator must accept.
         yield MEMBERS_LINK_DOWN.finding(down.subject, down.message, down.evidence)
     yield from _authkey_findings(cluster_facts)
-    files = {node.name: node[PREFLIGHT].files.or_none for node in cluster_facts.responding_nodes if node.has(PREFLIGHT)}
-    if any(state.locked for state in files.values() if state):
-        evidence = [f"lock found on {', '.join(name for name, state in files.items() if state and state.locked)}"]
+    files = cluster_facts.answers(lambda node: node.cluster_files)
+    if locked := [name for name, state in files.items() if state.locked]:
+        evidence = [f"lock found on {', '.join(locked)}"]
         message = "corosync.conf is locked: another process is changing the nodelist"
         yield NODELIST_BEING_CHANGED.finding(cluster_facts.cluster, message, evidence)
 
@@ -191,7 +190,7 @@ def _quorum_findings(
 
 
 def _authkey_findings(cluster_facts: Cluster) -> Iterator[Finding]:
-    read = {node.name: node[PREFLIGHT].authkey for node in cluster_facts.responding_nodes if node.has(PREFLIGHT)}
+    read = {node.name: node.authkey for node in cluster_facts.responding_nodes if node.authkey.was_polled}
     keys = {name: seen.or_none or "none" for name, seen in read.items() if seen.kind is not ProblemKind.TIMED_OUT}
     yield from authkey_findings(cluster_facts.cluster, keys)
 

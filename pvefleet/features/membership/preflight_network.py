@@ -21,7 +21,6 @@ from pvefleet.core.findings.preflight import (
     SSH_KEYS_NOT_EXCHANGED,
     SSH_PORT_CLOSED,
 )
-from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.features.membership.preflight_records import SLOW_LINK_MS, Pair, Pairs, Path
 from pvefleet.model.cluster import Cluster
 
@@ -191,11 +190,10 @@ def _link_findings(
 def _hostname_findings(cluster: Cluster, pairs: Pairs, joiners: Collection[str]) -> Iterator[Finding]:
     """Yield a finding for each hostname that does not resolve to one of its node's own addresses on all nodes."""
     wrong: dict[str, list[str]] = defaultdict(list)
-    nodes = {node.name: node for node in cluster.responding_nodes if node[PREFLIGHT].interfaces.or_none}
+    nodes = cluster.answers(lambda node: node.link_interfaces)
     node_addresses = {
-        name: {entry.address for interface in node[PREFLIGHT].interfaces.value for entry in interface.addresses}
-        for name, node in nodes.items()
-        if node.has(PREFLIGHT)
+        name: {entry.address for interface in interfaces for entry in interface.addresses}
+        for name, interfaces in nodes.items()
     }
     for pair in pairs.all:
         valid = node_addresses.get(pair.target, set()) - node_addresses.get(pair.source, set())
@@ -203,7 +201,6 @@ def _hostname_findings(cluster: Cluster, pairs: Pairs, joiners: Collection[str])
         if concerned and pair.resolves and valid and not valid & set(pair.resolves):
             wrong[pair.target].append(f"on {pair.source}: resolves to {', '.join(pair.resolves)}")
     for name, evidence in wrong.items():
-        message = f"hostname {nodes[name].pve_name} does not resolve to an address of {name} on some nodes"
-        yield NAME_RESOLVES_WRONG_ON_PEER.finding(
-            name, message, evidence, nodes=",".join(nodes), name=nodes[name].pve_name
-        )
+        hostname = cluster.names.in_cluster(name)
+        message = f"hostname {hostname} does not resolve to an address of {name} on some nodes"
+        yield NAME_RESOLVES_WRONG_ON_PEER.finding(name, message, evidence, nodes=",".join(nodes), name=hostname)

@@ -29,7 +29,6 @@ from pvefleet.core.formatting import count
 from pvefleet.core.storage.types import local_location
 from pvefleet.core.versions import node_with_oldest_version
 from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.facts.quorum.preflight import PREFLIGHT, PreflightFacts
 from pvefleet.facts.storage.implied import IMPLIED
 from pvefleet.features.membership.former_guests import former_guest_findings, overwritten_data_findings
 from pvefleet.features.membership.preflight_records import Candidate
@@ -54,32 +53,28 @@ def candidate_findings(cluster: Cluster, candidate: Candidate, *, may_have_guest
     Set *may_have_guests* for a founder or a returning member, both of which keep their guests.
     """
     node = cluster.node(candidate.name)
-    if node.error is not None or not node.has(PREFLIGHT):
+    if not node.ssh_keys.was_polled:
         yield NODE_FACTS_UNREAD.finding(
             node.name, f"{node.name} could not be read", [node.error.message] if node.error else []
         )
         return
-    unread = [
-        f"{reading.source}: {reading.problem.message}"
-        for reading in _required_facts(node, node[PREFLIGHT])
-        if reading.problem
-    ]
+    unread = [f"{reading.source}: {reading.problem.message}" for reading in _required_facts(node) if reading.problem]
     if unread:
         message = f"some information that the pre-checks need could not be read from {node.name}"
         yield NODE_FACTS_UNREAD.finding(node.name, message, unread)
-    yield from _leftover_findings(cluster, node, node[PREFLIGHT])
+    yield from _leftover_findings(cluster, node)
     if not may_have_guests:
         yield from own_guest_findings(cluster, node)
-    yield from _hostname_findings(node, node[PREFLIGHT])
-    yield from _address_findings(candidate, node, node[PREFLIGHT])
-    if node[PREFLIGHT].synchronised.or_none is False:
+    yield from _hostname_findings(node)
+    yield from _address_findings(candidate, node)
+    if node.is_synchronized.or_none is False:
         yield NTP_NOT_SYNCHRONIZED.finding(node.name, f"the clock of {node.name} is not synchronized by NTP")
-    free = node[PREFLIGHT].free.or_none
+    free = node.free_database_bytes.or_none
     if free is not None and free < MIN_FREE_BYTES:
         message = f"{node.name} has only {free // 2**20} MiB of free disk space for the pmxcfs database"
         yield LOW_SPACE_FOR_PMXCFS.finding(node.name, message)
     # A join that is still running has its own finding.
-    tasks = [task.upid for task in node[PREFLIGHT].tasks.or_else(()) if task.upid.type != "clusterjoin"]
+    tasks = [task.upid for task in node.tasks_blocking_a_join.or_else(())]
     if tasks:
         evidence = [f"{upid.type} {upid.id}".strip() for upid in tasks]
         yield TASKS_RUNNING.finding(node.name, f"Proxmox VE tasks are running on {node.name}", evidence)
@@ -93,31 +88,32 @@ def compatibility_findings(
     yield from _link_findings(node, joiner, links)
     yield from former_guest_findings(cluster, node, members)
     yield from overwritten_data_findings(cluster, node)
-    readable_members = [member for member in members if member.has(PREFLIGHT)]
-    if not node.has(PREFLIGHT) or not readable_members:
+    readable_members = [member for member in members if member.ssh_keys.was_polled]
+    if not node.ssh_keys.was_polled or not readable_members:
         return
     yield from _pve_version_findings(node, readable_members)
-    yield from _corosync_version_findings(node, node[PREFLIGHT], readable_members)
+    yield from _corosync_version_findings(node, readable_members)
     yield from _clock_findings(cluster, node, readable_members)
-    yield from _replaced_config_findings(node, node[PREFLIGHT], readable_members)
-    yield from _storage_findings(node, node[PREFLIGHT], readable_members)
-    yield from _bridge_findings(node, node[PREFLIGHT], readable_members)
+    yield from _replaced_config_findings(node, readable_members)
+    yield from _storage_findings(node, readable_members)
+    yield from _bridge_findings(node, readable_members)
 
 
-def _required_facts(node: ClusterNode, preflight: PreflightFacts) -> tuple[Seen[Any], ...]:
+def _required_facts(node: ClusterNode) -> tuple[Seen[Any], ...]:
     """Return the facts that the pre-checks require. A missing authkey is a valid result, not a read failure."""
     basics = (node.machine, node.version, node.pmxcfs, node.known_guests)
-    keys = () if preflight.authkey.kind is ProblemKind.ABSENT else (preflight.authkey,)
-    return (*basics, preflight.names, preflight.interfaces, preflight.files, preflight.keys, preflight.storages, *keys)
+    keys = () if node.authkey.kind is ProblemKind.ABSENT else (node.authkey,)
+    for_join = (node.name_lookups, node.link_interfaces, node.cluster_files, node.ssh_keys, node.own_storages)
+    return (*basics, *for_join, *keys)
 
 
-def _leftover_findings(cluster: Cluster, node: ClusterNode, preflight: PreflightFacts) -> Iterator[Finding]:
+def _leftover_findings(cluster: Cluster, node: ClusterNode) -> Iterator[Finding]:
     state = cluster.standing_of(node.name)
     leftovers = []
     if state is Standing.REMOVED:
         leftovers.append(f"corosync.conf of cluster {cluster.name}, whose nodelist does not include {node.name}")
     if state in (Standing.ALONE, Standing.HALF_JOINED, Standing.REMOVED):
-        leftovers += ["/etc/corosync/authkey"] if preflight.authkey.or_none else []
+        leftovers += ["/etc/corosync/authkey"] if node.authkey.or_none else []
         leftovers += ["corosync is running"] if node.quorum.or_none else []
     if leftovers:
         yield CLUSTER_LEFTOVERS.finding(node.name, f"{node.name} has leftover cluster configuration", leftovers)
@@ -136,10 +132,10 @@ def own_guest_findings(cluster: Cluster, node: ClusterNode) -> Iterator[Finding]
         yield JOINING_NODE_HAS_GUESTS.finding(node.name, message, evidence, fix=fix)
 
 
-def _hostname_findings(node: ClusterNode, preflight: PreflightFacts) -> Iterator[Finding]:
-    if not preflight.names.is_read or not preflight.interfaces.is_read:
+def _hostname_findings(node: ClusterNode) -> Iterator[Finding]:
+    if not node.name_lookups.is_read or not node.link_interfaces.is_read:
         return
-    hostname = preflight.names.value[0]
+    hostname = node.name_lookups.value[0]
     loopback = any(address.is_loopback for text in hostname.addresses if (address := parse_address(text)))
     if loopback or find_own_address(node, hostname.name) is None:
         evidence = [f"{hostname.name} resolves to {', '.join(hostname.addresses) or 'no address'}"]
@@ -148,11 +144,11 @@ def _hostname_findings(node: ClusterNode, preflight: PreflightFacts) -> Iterator
         )
 
 
-def _address_findings(candidate: Candidate, node: ClusterNode, preflight: PreflightFacts) -> Iterator[Finding]:
+def _address_findings(candidate: Candidate, node: ClusterNode) -> Iterator[Finding]:
     if not candidate.links:
         message = f"no corosync link address is known for {candidate.name}"
         yield LINK_ADDRESS_INVALID.finding(candidate.name, message, node=candidate.name)
-    if not preflight.interfaces.is_read:
+    if not node.link_interfaces.is_read:
         return
     for link, text in candidate.links:
         if find_own_address(node, text) is None:
@@ -197,14 +193,9 @@ def _pve_version_findings(node: ClusterNode, members: Sequence[ClusterNode]) -> 
     yield kind.finding(node.name, message, evidence, node=older)
 
 
-def _corosync_version_findings(
-    node: ClusterNode, preflight: PreflightFacts, members: Sequence[ClusterNode]
-) -> Iterator[Finding]:
-    versions = {member.name: member[PREFLIGHT].corosync_version.or_none for member in members if member.has(PREFLIGHT)}
-    by_name, own_version = (
-        {name: version for name, version in versions.items() if version},
-        preflight.corosync_version.or_none,
-    )
+def _corosync_version_findings(node: ClusterNode, members: Sequence[ClusterNode]) -> Iterator[Finding]:
+    by_name = {member.name: version for member in members if (version := member.corosync_version.or_none)}
+    own_version = node.corosync_version.or_none
     if own_version is not None and set(by_name.values()) - {own_version}:
         evidence = [f"the cluster members run {', '.join(sorted(set(by_name.values())))}"]
         older = node_with_oldest_version({node.name: own_version, **by_name})
@@ -229,12 +220,10 @@ def _clock_findings(cluster: Cluster, node: ClusterNode, members: Sequence[Clust
         yield CLOCKS_DIFFER.finding(node.name, f"the clock of {node.name} differs from the cluster members", offsets)
 
 
-def _replaced_config_findings(
-    node: ClusterNode, preflight: PreflightFacts, members: Sequence[ClusterNode]
-) -> Iterator[Finding]:
-    lost = [f"/etc/pve/{name}" for name in preflight.files.value.configured] if preflight.files.or_none else []
+def _replaced_config_findings(node: ClusterNode, members: Sequence[ClusterNode]) -> Iterator[Finding]:
+    lost = [f"/etc/pve/{name}" for name in node.cluster_files.value.configured] if node.cluster_files.or_none else []
     cluster_storages = {storage.id: storage for storage in _cluster_storages(members)}
-    for own_storage in preflight.storages.or_else(()):
+    for own_storage in node.own_storages.or_else(()):
         if own_storage == IMPLIED:
             continue
         if own_storage.id not in cluster_storages:
@@ -266,13 +255,11 @@ def _storage_definition(storage: Storage) -> dict[str, object]:
     return {key: value for key, value in storage.options if key != "nodes"} | normalized
 
 
-def _storage_findings(
-    node: ClusterNode, preflight: PreflightFacts, members: Sequence[ClusterNode]
-) -> Iterator[Finding]:
+def _storage_findings(node: ClusterNode, members: Sequence[ClusterNode]) -> Iterator[Finding]:
     """Yield the cluster's local storages that *node* lacks, except disabled ones and those restricted to others."""
-    if not preflight.storages.is_read:
+    if not node.own_storages.is_read:
         return
-    own_storages = {own_storage.id: own_storage for own_storage in preflight.storages.value}
+    own_storages = {own_storage.id: own_storage for own_storage in node.own_storages.value}
     places = {_storage_location(own_storage) for own_storage in own_storages.values()}
     for storage in _cluster_storages(members):
         place = _storage_location(storage)
@@ -294,23 +281,22 @@ def _storage_findings(
             )
 
 
-def _bridge_findings(node: ClusterNode, preflight: PreflightFacts, members: Sequence[ClusterNode]) -> Iterator[Finding]:
-    if not preflight.interfaces.is_read:
+def _bridge_findings(node: ClusterNode, members: Sequence[ClusterNode]) -> Iterator[Finding]:
+    if not node.link_interfaces.is_read:
         return
-    member_bridges = [_bridge_names(member[PREFLIGHT]) for member in members if member[PREFLIGHT].interfaces.or_none]
-    missing = sorted(set.intersection(*member_bridges) - _bridge_names(preflight)) if member_bridges else []
+    member_bridges = [_bridge_names(member) for member in members if member.link_interfaces.or_none]
+    missing = sorted(set.intersection(*member_bridges) - _bridge_names(node)) if member_bridges else []
     if missing:
         message = f"{node.name} is missing a bridge that all cluster members have: {', '.join(missing)}"
         yield BRIDGE_MISSING.finding(node.name, message)
 
 
-def _bridge_names(preflight: PreflightFacts) -> set[str]:
-    return {interface.name for interface in preflight.interfaces.value if interface.kind == "bridge"}
+def _bridge_names(node: ClusterNode) -> set[str]:
+    return {interface.name for interface in node.link_interfaces.value if interface.kind == "bridge"}
 
 
 def _cluster_storages(members: Sequence[ClusterNode]) -> tuple[Storage, ...]:
-    copies = (member[PREFLIGHT].storages.or_none for member in members if member.has(PREFLIGHT))
-    return next((copy for copy in copies if copy is not None), ())
+    return Seen.first_read("storage.cfg", (member.own_storages for member in members)).or_else(())
 
 
 def _storage_location(storage: Storage) -> tuple[str, str] | None:

@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from pvefleet.facts.pve.mentions import MENTIONS
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import guests_on, reported_guests
 from pvefleet.model.membership import in_no_cluster, is_in_nodelist
-from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.references import find_node_references, is_ssh_key_of
 from pvefleet.model.nodes.standing import Standing
 from pvefleet.model.quorum import expected_votes as expected
@@ -26,18 +24,12 @@ def restrict_to_nodes(cluster: Cluster, names: Collection[str]) -> Cluster:
 def cluster_address(cluster: Cluster, name: str) -> str:
     """Return the address at which other nodes reach a node: from pmxcfs, or else its first link. Empty if unknown."""
     pve_name = cluster.names.in_cluster(name)
-    for node in cluster.responding_nodes:
-        known = node.members.value.nodes if node.members.or_none else ()
-        found = next((member.ip for member in known if member.name == pve_name and member.ip), None)
+    for members in cluster.answers(lambda node: node.members).values():
+        found = next((member.ip for member in members.nodes if member.name == pve_name and member.ip), None)
         if found:
             return found
     peer = cluster.membership.by_name(name)
     return peer.addresses[0][1] if peer else ""
-
-
-def is_node_quorate(node: ClusterNode) -> bool:
-    """Return whether the node reports itself as quorate."""
-    return bool(node.quorum.or_none and node.quorum.value.quorate)
 
 
 def needs_shutdown(cluster: Cluster, leaving: Collection[str], *, dead: bool) -> bool:
@@ -83,16 +75,14 @@ def has_no_guests(cluster: Cluster, *, node: str, pve_name: str) -> Verdict:
     owned = guests_on(reported_guests(cluster).value, cluster.names.in_inventory(pve_name))
     if owned:
         return unmet(f"{node} still owns guests: {', '.join(map(str, owned))}")
-    node_facts = cluster.find_node(node)
-    running = node_facts.guest_processes.or_none if node_facts else None
+    running = cluster.node(node).guest_processes.or_none
     vmids = sorted(running.with_process) if running else []
     return unmet(f"guests are still running on {node}: {', '.join(map(str, vmids))}") if vmids else MET
 
 
 def are_down_or_unconfigured(cluster: Cluster, *, names: Collection[str]) -> Verdict:
     """Check that none of these nodes can act as a member: each is confirmed down or has no cluster configuration."""
-    by_name = {node.name: node for node in cluster.nodes}
-    to_confirm = [name for name in names if not (by_name[name].responded and in_no_cluster(by_name[name]))]
+    to_confirm = [node.name for node in map(cluster.node, names) if not (node.responded and in_no_cluster(node))]
     return expected.are_confirmed_down(cluster, names=to_confirm)
 
 
@@ -163,11 +153,7 @@ def is_qdevice_removed(cluster: Cluster, *, staying: Collection[str]) -> Verdict
 
 def is_node_cleaned_up(cluster: Cluster, *, pve_name: str, staying: Collection[str]) -> Verdict:
     """Check that the node's SSH keys and directory are gone from /etc/pve. A directory that holds guests may stay."""
-    searches = [
-        node[MENTIONS].references.value
-        for node in restrict_to_nodes(cluster, staying).nodes
-        if node[MENTIONS].references.or_none
-    ]
+    searches = list(restrict_to_nodes(cluster, staying).answers(lambda node: node.node_references).values())
     if not searches:
         return unmet(f"could not search /etc/pve for references to {pve_name} on any remaining node")
     if pve_name in searches[0].directories and not cluster.reported_on(cluster.names.in_inventory(pve_name)):

@@ -31,7 +31,6 @@ from pvefleet.core.findings.removal import (
 from pvefleet.core.findings.rescue import failover_command
 from pvefleet.core.formatting import count
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.pve.mentions import MENTIONS
 from pvefleet.features.guests.replicas import last_copy
 from pvefleet.features.membership import removal
 from pvefleet.features.membership.remove_drain import incoming_jobs
@@ -142,7 +141,7 @@ def _running_node_findings(cluster: Cluster, node: ClusterNode, *, provable: boo
         yield LEAVING_NODE_HAS_GUESTS.finding(node.name, empty.why, evidence, fix=NODE_SEPARATED.fix)
     elif not empty.met:
         yield LEAVING_NODE_HAS_GUESTS.finding(node.name, empty.why, fix=_DRAIN if provable else ())
-    services = node[MENTIONS].ceph_services.or_none
+    services = node.ceph_services.or_none
     if services:
         message = f"{node.name} runs Ceph services: {', '.join(services)}"
         yield CEPH_ON_LEAVING_NODE.finding(node.name, message, name=node.pve_name)
@@ -169,7 +168,7 @@ def _recovery_lines(cluster: Cluster, guests: Sequence[tuple[int, str]]) -> Iter
 def _ceph_findings(cluster: Cluster, node: ClusterNode, staying: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding if the cluster uses Ceph. The dead node cannot report its services, and Ceph is not queried."""
     name = node.pve_name
-    if not any(peer[MENTIONS].ceph_services.or_none for peer in cluster.responding_nodes if peer.name in staying):
+    if not any(peer.ceph_services.or_none for peer in cluster.responding_nodes if peer.name in staying):
         return
     commands = [
         f"ceph osd out $(ceph osd ls-tree {name})  # then wait for HEALTH_OK",

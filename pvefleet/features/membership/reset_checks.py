@@ -25,10 +25,8 @@ from pvefleet.core.storage.types import is_local
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.commands import REFUSED
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.features.membership.join_checks import login_works
 from pvefleet.features.membership.kept_guests import other_instances
-from pvefleet.features.membership.removal import is_node_quorate
 from pvefleet.features.membership.separated_guests import guest_confs, shutdown_steps
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.outside import same_guest
@@ -70,7 +68,7 @@ def reset_findings(cluster: Cluster, name: str) -> Iterator[Finding]:
     The facts must include GUESTS, GUEST_CONFIGS, HA, PREFLIGHT and TASKS.
     """
     node = cluster.node(name)
-    if not node.responded or not node[PREFLIGHT].files.is_read or not node.known_guests.is_read:
+    if not node.cluster_files.is_read or not node.known_guests.is_read:
         unread = f"/etc/pve on {name}" if node.responded else name
         yield NODE_UNREAD.finding(name, f"{unread} could not be read")
         return
@@ -95,7 +93,7 @@ def reset_findings(cluster: Cluster, name: str) -> Iterator[Finding]:
                 f"{name} is still in the corosync nodelist of cluster {cluster.name}",
                 fix=_JOIN_AGAIN if is_separated else (),
             )
-    files = node[PREFLIGHT].files.value.configured
+    files = node.cluster_files.value.configured
     changed = [f"/etc/pve/{file} will be deleted" for file in DELETED_FILES if file in files]
     changed += [f"storage {storage} will be disabled" for storage in shared_storages(cluster, name)]
     if changed:
@@ -139,7 +137,7 @@ def guests_found_elsewhere(cluster: Cluster, name: str) -> frozenset[int]:
     # A separation can cost the members their quorum. Their files are still the cluster's, and the node's are stale.
     members = online_nodes(cluster) if name in separated_nodes(cluster) else ()
     for other in cluster.responding_nodes:
-        if other.name != name and (is_node_quorate(other) or other.name in members) and not in_no_cluster(other):
+        if other.name != name and (other.is_known_quorate or other.name in members) and not in_no_cluster(other):
             cluster_confs |= guest_confs(other)
     return frozenset(
         guest.vmid
@@ -180,13 +178,8 @@ def is_last_node(cluster: Cluster, name: str) -> bool:
 
 def shared_storages(cluster: Cluster, name: str) -> tuple[str, ...]:
     """Return the node's enabled storages that the rest of the cluster may also use."""
-    preflight_facts = cluster.node(name).get(PREFLIGHT)
-    storages = preflight_facts.storages.value if preflight_facts and preflight_facts.storages.or_none else ()
-    return (
-        ()
-        if is_last_node(cluster, name)
-        else tuple(storage.id for storage in storages if not is_local(storage) and not storage.disabled)
-    )
+    storages = () if is_last_node(cluster, name) else cluster.node(name).own_storages.or_else(())
+    return tuple(storage.id for storage in storages if not is_local(storage) and not storage.disabled)
 
 
 def is_member(cluster: Cluster, name: str) -> bool:
@@ -230,11 +223,7 @@ def watchdog_released(cluster: Cluster, *, node: str) -> Verdict:
     watchdog = node_facts.watchdog.or_none
     if watchdog is None:
         return unmet(f"could not determine whether the HA watchdog of {node} is armed")
-    if (
-        not watchdog.armed
-        or in_no_cluster(node_facts)
-        or (node_facts.quorum.or_none and node_facts.quorum.value.quorate)
-    ):
+    if not watchdog.armed or in_no_cluster(node_facts) or node_facts.is_known_quorate:
         return MET
     reason = "the node is not quorate" if node_facts.quorum.or_none else "the node's quorum status is unknown"
     return unmet(f"the HA watchdog of {node} is armed, and {reason}")
@@ -243,17 +232,17 @@ def watchdog_released(cluster: Cluster, *, node: str) -> Verdict:
 def is_standalone(cluster: Cluster, *, node: str) -> Verdict:
     """Check that *node* is in no cluster, has no leftovers that would block a join, and has a writable /etc/pve."""
     node_facts = cluster.node(node)
-    if not node_facts.responded or not node_facts.has(PREFLIGHT):
+    if not node_facts.authkey.was_polled:
         return unmet(f"{node} could not be read: {node_facts.error.message if node_facts.error else 'no response'}")
     for label, file in (
         ("a corosync.conf", node_facts.conf_running_file),
         ("a corosync.conf", node_facts.conf_cluster_file),
-        ("/etc/corosync/authkey", node_facts[PREFLIGHT].authkey),
+        ("/etc/corosync/authkey", node_facts.authkey),
     ):
         if file.kind is not ProblemKind.ABSENT:
             still = f"{node} still has {label}"
             return unmet(f"could not determine whether {still}" if file.problem else still)
-    files = node_facts[PREFLIGHT].files.or_none
+    files = node_facts.cluster_files.or_none
     if files is None:
         return unmet(f"/etc/pve/nodes on {node} could not be read")
     if files.nodes != (node_facts.pve_name,):

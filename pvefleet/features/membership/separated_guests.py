@@ -13,7 +13,6 @@ from pvefleet.core.advice import NextStep, manual_step, native_step, pvefleet_st
 from pvefleet.core.findings.joining import DO_NOT_DESTROY
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.outside import same_guest
 from pvefleet.model.node import ClusterNode
@@ -21,8 +20,7 @@ from pvefleet.model.node import ClusterNode
 
 def guest_confs(node: ClusterNode) -> dict[tuple[int, str], GuestConf | None]:
     """Return the guest configurations on *node* by VMID and type, with None for one that could not be parsed."""
-    files = node[GUEST_CONFIGS].files.or_none
-    return {(file.vmid, file.type): file.conf for file in files.files} if files else {}
+    return {(file.vmid, file.type): file.conf for file in node.config_files.or_else(())}
 
 
 def rejoin_steps(cluster: Cluster, node: ClusterNode) -> Iterator[NextStep]:
