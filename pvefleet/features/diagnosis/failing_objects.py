@@ -92,7 +92,7 @@ def _uses(guest: Guest) -> tuple[str, ...]:
 
 
 def _tasks_with_error(cluster: Cluster, node: str, vmid: int, errors: Sequence[str]) -> tuple[GuestTask, ...]:
-    listing = cluster.node(node)[GUEST_TASKS].or_none
+    listing = cluster.node(node).recent_guest_tasks.or_none
     tasks = [task for task in (listing.tasks if listing else ()) if task.vmid == vmid and task.ended_at is not None]
     last = tasks[-1] if tasks else None
     if last is None or not last.errors or not any(last.errors[-1] in line for line in errors):

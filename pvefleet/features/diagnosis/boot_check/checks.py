@@ -11,7 +11,6 @@ from parsers.ip_addr import Interface
 from pvefleet.core.finding import Finding
 from pvefleet.facts.host.network import NETWORK, NetworkFiles
 from pvefleet.facts.host.next_boot import NEXT_BOOT
-from pvefleet.facts.host.upgrade import UPGRADE
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import Section
 from pvefleet.features.diagnosis.boot_check import loader, network, system
@@ -43,8 +42,8 @@ class CheckOutcome:
 
 def boot_checks(cluster: Cluster, node: ClusterNode) -> Mapping[str, CheckOutcome]:
     """Return the outcome of each check by its name. The facts must hold :data:`READS`."""
-    boot, files, name = node[NEXT_BOOT], node[BOOT_FILES], node.name
-    config, interfaces, nics = node[NETWORK].files, node[NETWORK].interfaces, node[BOOT_NICS]
+    boot, files, name = node.kernels, node[BOOT_FILES], node.name
+    config, interfaces, nics = node.network_files, node.interfaces, node[BOOT_NICS]
     kernel = kernel_of(node) or ""
     return {
         "kernel": _check(lambda *values: loader.kernel_findings(name, *values), boot, files),
@@ -81,7 +80,7 @@ def unread_of(checks: Mapping[str, CheckOutcome]) -> list[Seen[Any]]:
 
 def kernel_of(node: ClusterNode) -> str | None:
     """Return the kernel that the node is expected to boot, or None if that is unknown."""
-    boot = node[NEXT_BOOT].or_none
+    boot = node.kernels.or_none
     return loader.next_kernel(boot, node[BOOT_FILES].or_none) if boot else None
 
 
@@ -103,7 +102,7 @@ def _network_findings(
 
 def _changes_kernel(node: ClusterNode) -> bool:
     """Check that another kernel is installed for the next boot, or is part of the pending upgrade if that was read."""
-    boot, upgrade = node[NEXT_BOOT].or_none, node.get(UPGRADE)
-    installs = upgrade.value.installs if upgrade and upgrade.or_none else ()
+    boot, upgrade = node.kernels.or_none, node.pending_upgrade.or_none
+    installs = upgrade.installs if upgrade else ()
     is_pending = any(_KERNEL_PACKAGE.match(package.name) for package in installs)
     return is_pending or (boot is not None and kernel_of(node) != boot.running)

@@ -11,7 +11,6 @@ from pvefleet.core.findings.output import SOURCE_UNREAD
 from pvefleet.core.report import ClusterReport
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.host.next_boot import NEXT_BOOT
 from pvefleet.facts.host.upgrade import UPGRADE
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.features.diagnosis.boot_check import checks, system
@@ -105,13 +104,13 @@ def _unread_guests(cluster: Cluster, node: ClusterNode) -> list[Finding]:
     known = {guest.vmid for guest in guests if guest.conf is not None and not guest.ha_managed.is_unknown}
     if running is not None and known >= running.with_process:
         return []
-    if node.has(GUESTS) and node.guest_processes.kind is ProblemKind.NOT_READ:
+    if node.guest_processes.was_polled and node.guest_processes.kind is ProblemKind.NOT_READ:
         return list(unread_source_findings(node, (node.guest_processes,)))
     return [SOURCE_UNREAD.finding(node.name, f"could not determine which guests of {node.name} start at boot")]
 
 
 def _row(node: ClusterNode, outcomes: dict[str, CheckOutcome], unknown: set[str]) -> BootRow:
-    boot, files = node[NEXT_BOOT].or_none, node[BOOT_FILES].or_none
+    boot, files = node.kernels.or_none, node[BOOT_FILES].or_none
     absent = {"boot-loader"} if files and not files.menus else set()
     absent |= {"kernel", "space"} if absent and boot and not boot.installed else set()
     rows = []

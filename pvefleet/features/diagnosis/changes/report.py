@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
 
 from pvefleet.core.advice import Fix
 from pvefleet.core.finding import Finding
@@ -91,7 +90,7 @@ def changes_report(
     selected = [node.name for node in cluster.nodes if node.name in names] or [node.name for node in cluster.nodes]
     own_states = {name: state for name, state in states.items() if name in selected}
     healthy_at = last_healthy_time(states)
-    now = datetime.fromisoformat(cluster.taken_at).timestamp()
+    now = cluster.polled_at
     start = (healthy_at or now) - DEFAULT_DAYS * 86_400 if since is None else since
     logs = (node[section].or_none for node in cluster.responding_nodes for section in (ACTION_TASKS, UPDATES))
     actions = dict.fromkeys(action for log in logs for action in log or ())

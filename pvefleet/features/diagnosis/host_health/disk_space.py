@@ -9,9 +9,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.storage import DISK_FULL, ROOT_READ_ONLY
 from pvefleet.core.formatting import size
 from pvefleet.core.storage.operations import is_preallocated
-from pvefleet.facts.host.usage import ROOT_DISK, STATISTICS, Usage
-from pvefleet.facts.quorum.preflight import PREFLIGHT
-from pvefleet.features.diagnosis.host_health.guests_at_risk import AtRisk, node_storages, on_mount, on_storage
+from pvefleet.facts.host.usage import Usage
+from pvefleet.features.diagnosis.host_health.guests_at_risk import AtRisk, on_mount, on_storage
 from pvefleet.features.diagnosis.host_health.thin_pools import storages_with_thin_pool_finding
 from pvefleet.features.diagnosis.sources.log_disk import LOG_DISK
 from pvefleet.features.diagnosis.sources.mounts import MOUNTS, mount_of
@@ -61,8 +60,8 @@ def storage_usage(cluster: Cluster, node: ClusterNode) -> dict[str, Usage]:
     if node.storage_states.is_read:
         rows = node.storage_states.value
         return {row.name: Usage(row.total * 1024, (row.total - row.available) * 1024) for row in rows if row.total}
-    seen, configured = node.get(STATISTICS), cluster.storages.or_none
-    published = seen.value.storages if seen and seen.or_none else {}
+    statistics, configured = node.published_usage.or_none, cluster.storages.or_none
+    published = statistics.storages if statistics else {}
     # pmxcfs keeps the last value of a storage for some minutes after it was removed or disabled.
     return {
         name: usage
@@ -75,15 +74,13 @@ def _preallocated_storages(cluster: Cluster, node: ClusterNode) -> set[str]:
     """Return the thick LVM storages, on which no guest can run out of space. Only ``cluster.check`` reports them."""
     if node.storage_states.is_read:
         return set()
-    storages = node_storages(cluster, node)
-    return {storage.id for storage in storages if is_preallocated(storage)}
+    return {storage.id for storage in cluster.storages_on(node) if is_preallocated(storage)}
 
 
 def _root_problems(node: ClusterNode) -> Iterator[str]:
-    seen = node.get(ROOT_DISK)
-    disk = seen.or_none if seen else None
+    disk = node.root_disk.or_none
     if disk is None:
-        free = node[PREFLIGHT].free.or_none
+        free = node.free_database_bytes.or_none
         if free is not None and free < _MIN_FREE_BYTES:
             yield f"the root disk has only {size(free)} free"
         return
@@ -95,8 +92,7 @@ def _root_problems(node: ClusterNode) -> Iterator[str]:
 
 
 def _read_only_findings(cluster: Cluster, node: ClusterNode) -> Iterator[Finding]:
-    seen = node.get(MOUNTS)
-    root = mount_of("/", seen.or_else(())) if seen else None
+    root = mount_of("/", node[MOUNTS].or_else(()))
     if root is not None and (options := root.options & _READ_ONLY_OPTIONS):
         at_risk = on_mount(cluster, node, "/")
         evidence = [f"{root.device} ({root.type}) has the mount option {min(options)}", at_risk.evidence]

@@ -168,14 +168,12 @@ def _disk_finding(
 
 
 def _block_device(node: ClusterNode, disk: Disk) -> BlockDevice | None:
-    seen = node.get(BLOCK_DEVICES)
-    return next((device for device in (seen.or_else(()) if seen else ()) if device.name == disk.name), None)
+    return next((device for device in node[BLOCK_DEVICES].or_else(()) if device.name == disk.name), None)
 
 
 def _is_reported_as_member(node: ClusterNode, disk: Disk) -> bool:
     """Check that the disk belongs to a degraded pool or array, which keeps running and has its own finding."""
-    device, pools = _block_device(node, disk), node.get(POOL_STATES)
-    states = pools[0].or_else({}) if pools else {}
+    device, states = _block_device(node, disk), node[POOL_STATES][0].or_else({})
     failed = {member for array in faulty_md_arrays(node) for member in array.failed}
     parts = device.with_descendants() if device else ()
     return any(states.get(part.pool) == DEGRADED or part.kernel_name in failed for part in parts)

@@ -18,7 +18,7 @@ from pvefleet.core.findings.network import (
     STOPPED_FIREWALL_WOULD_BLOCK,
 )
 from pvefleet.core.formatting import listed, span
-from pvefleet.facts.host.firewall import FIREWALL, Firewall
+from pvefleet.facts.host.firewall import Firewall
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.network.address_ranges import Addresses, all_addresses_like
 from pvefleet.model.network.corosync_firewall import LinkFilter, link_filters
@@ -50,7 +50,7 @@ def firewall_findings(cluster: Cluster) -> Iterator[Finding]:
     nodes = [
         (network, firewall)
         for node in cluster.responding_nodes
-        if (firewall := node[FIREWALL].or_none) and (network := node_network(node))
+        if (firewall := node.firewall_state.or_none) and (network := node_network(node))
     ]
     filters = {
         (network.node.pve_name, link_filter.peer, link_filter.link): link_filter

@@ -10,7 +10,6 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from parsers.storage_cfg import Storage
 from pvefleet.core.formatting import listed
 from pvefleet.core.storage.types import directory_of, is_local_zfs, type_of
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -70,7 +69,7 @@ def on_pool(cluster: Cluster, node: ClusterNode, pool: str) -> AtRisk:
     """Return what depends on a ZFS pool: its storages, and the directories and bind mounts in its datasets."""
     names = [
         storage.id
-        for storage in node_storages(cluster, node)
+        for storage in cluster.storages_on(node)
         if is_local_zfs(storage) and is_below(storage.get("pool") or "", pool)
     ]
     in_pool = _on_mounts(cluster, node, lambda mount: mount.type == "zfs" and is_below(mount.device, pool))
@@ -81,7 +80,7 @@ def on_volume_group(cluster: Cluster, node: ClusterNode, group: str, *, thin_poo
     """Return what depends on an LVM volume group, or only on the storages of its *thin_pool*."""
     names = [
         storage.id
-        for storage in node_storages(cluster, node)
+        for storage in cluster.storages_on(node)
         if storage.get("vgname") == group and thin_pool in ("", storage.get("thinpool"))
     ]
     if thin_pool:
@@ -131,8 +130,7 @@ def container_on(cluster: Cluster, node: ClusterNode, device: str) -> tuple[int,
 def _stack_on(node: ClusterNode, device: str) -> list[BlockDevice]:
     """Return *device* and every device that is built on it."""
     name = device.rpartition("/")[2]
-    seen = node.get(BLOCK_DEVICES)
-    known = [part for disk in (seen.or_else(()) if seen else ()) for part in disk.with_descendants()]
+    known = [part for disk in node[BLOCK_DEVICES].or_else(()) for part in disk.with_descendants()]
     return [part for candidate in known if _is_named(candidate, name) for part in candidate.with_descendants()]
 
 
@@ -152,7 +150,7 @@ def _storage_volumes(cluster: Cluster, node: ClusterNode, stack: Sequence[BlockD
     if not name.startswith(("vm-", "base-")):
         return set()
     group = _volume_group(stack[0].name)
-    return {(storage.id, name) for storage in node_storages(cluster, node) if storage.get("vgname") == group}
+    return {(storage.id, name) for storage in cluster.storages_on(node) if storage.get("vgname") == group}
 
 
 def _users_of(cluster: Cluster, node: ClusterNode, volumes: Collection[tuple[str, str]]) -> Iterator[tuple[int, str]]:
@@ -164,16 +162,9 @@ def _users_of(cluster: Cluster, node: ClusterNode, volumes: Collection[tuple[str
                 yield vmid, key
 
 
-def node_storages(cluster: Cluster, node: ClusterNode) -> list[Storage]:
-    """Return the storages that are configured for *node*. Guests keep using a storage after it is disabled."""
-    storages = cluster.storages.or_else({})
-    return [storage for storage in storages.values() if not storage.nodes or node.pve_name in storage.nodes]
-
-
 def _on_mounts(cluster: Cluster, node: ClusterNode, is_affected: Callable[[Mount], bool], *assumed: Mount) -> AtRisk:
     """Return what depends on the mounts that *is_affected* selects. *assumed* mounts count even if not listed."""
-    seen = node.get(MOUNTS)
-    table = seen.or_else(()) if seen else ()
+    table = node[MOUNTS].or_else(())
     mounts = (*assumed, *table)
 
     def is_inside(path: str) -> bool:
@@ -183,7 +174,7 @@ def _on_mounts(cluster: Cluster, node: ClusterNode, is_affected: Callable[[Mount
     # A network storage that is not mounted does not use the file system below its mount point.
     names = [
         storage.id
-        for storage in node_storages(cluster, node)
+        for storage in cluster.storages_on(node)
         if is_inside(path := directory_of(storage))
         and (not type_of(storage).is_mounted or any(mount.directory == path for mount in mounts))
     ]
@@ -253,9 +244,8 @@ def running_guests(node: ClusterNode) -> AtRisk:
 
 def guest_label(cluster: Cluster, vmid: int) -> str:
     """Return ``VM 100 (web)`` or ``CT 101``, wherever the guest is now; ``guest 100`` if no node lists it."""
-    for node in cluster.responding_nodes:
-        here = node.local_guests.or_none
-        for kind, guests in (("VM", here.vms), ("CT", here.containers)) if here else ():
+    for here in cluster.answers(lambda node: node.local_guests).values():
+        for kind, guests in (("VM", here.vms), ("CT", here.containers)):
             if guest := next((guest for guest in guests if guest.vmid == vmid), None):
                 return f"{kind} {vmid}" + (f" ({guest.name})" if guest.name else "")
     return f"guest {vmid}"

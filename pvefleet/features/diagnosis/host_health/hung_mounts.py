@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from parsers.pvesm_status import StorageStatus
 from parsers.storage_cfg import Storage
 from pvefleet.core.advice import manual_step, native_step, remark
 from pvefleet.core.failure import Failure, ObjectKind
@@ -15,14 +14,9 @@ from pvefleet.core.findings.storage import GUESTS_ON_HUNG_STORAGE, MOUNT_HANGS, 
 from pvefleet.core.formatting import listed
 from pvefleet.core.native_errors import first_specific_error
 from pvefleet.core.storage.types import directory_of, type_of
-from pvefleet.facts.backup.jobs import BACKUP_JOBS
-from pvefleet.facts.guests.room import ROOM, STORAGE_ERRORS, STORAGE_STATES
-from pvefleet.facts.host.usage import STATISTICS
-from pvefleet.facts.observation import Seen
 from pvefleet.features.diagnosis.host_health.failed_probes import is_hanging
 from pvefleet.features.diagnosis.host_health.guests_at_risk import (
     AtRisk,
-    node_storages,
     on_mount,
     on_storage,
 )
@@ -72,12 +66,9 @@ def suspected_storages(cluster: Cluster) -> dict[str, list[str]]:
     """Return the network storages that may be blocking ``pvesm status``, with the nodes on which it timed out."""
     found: dict[str, list[str]] = {}
     for node in cluster.responding_nodes:
-        seen, status = node.get(MOUNTS), _storage_states(node)
-        if status is None or not is_hanging(node, status):
+        if not is_hanging(node, node.probed_storage_states) or not node[MOUNTS].is_read or _hung_mounts(node):
             continue
-        if seen is None or not seen.is_read or _hung_mounts(node):
-            continue
-        responding = {mount.directory for mount in seen.value}
+        responding = {mount.directory for mount in node[MOUNTS].value}
         for storage in _remote_storages(cluster, node):
             if directory_of(storage) not in responding:
                 found.setdefault(storage.id, []).append(node.name)
@@ -96,8 +87,7 @@ def offline_storage_findings(cluster: Cluster) -> Iterator[Finding]:
     offline: dict[str, list[str]] = {}
     hung = hung_storages(cluster)
     for node in cluster.responding_nodes:
-        status = _storage_states(node)
-        for storage in status.or_else(()) if status else ():
+        for storage in node.probed_storage_states.or_else(()):
             if storage.status == "inactive":
                 offline.setdefault(storage.name, []).append(node.name)
     for name, nodes in offline.items():
@@ -109,12 +99,11 @@ def offline_storage_findings(cluster: Cluster) -> Iterator[Finding]:
 def _offline_finding(cluster: Cluster, name: str, nodes: Sequence[str], also_offline: Sequence[str]) -> Finding:
     """Quote the error of ``pvesm status``. An error that names no storage is quoted only if there is no choice."""
     node = cluster.node(nodes[0])
-    lines = node.get(STORAGE_ERRORS) or ()
+    lines = node.storage_errors
     own = [line for line in lines if re.search(rf"(?<![\w-]){re.escape(name)}(?![\w-])", line)]
     error = first_specific_error(own if also_offline else lines)
     evidence = [f"pvesm status on {node.name}: {error}"] if error else []
-    seen = node.get(BACKUP_JOBS)
-    if jobs := [job.id for job in (seen.or_else(()) if seen else ()) if job.enabled and job.storage == name]:
+    if jobs := [job.id for job in node.backup_jobs.or_else(()) if job.enabled and job.storage == name]:
         evidence.append(f"backup jobs that need this storage: {listed(jobs)}")
     message = f"storage {name} is not online on {listed(nodes)}"
     failure = Failure(ObjectKind.STORAGE, name, tuple(nodes), errors=(error,), reason=error, is_lasting=bool(error))
@@ -123,8 +112,7 @@ def _offline_finding(cluster: Cluster, name: str, nodes: Sequence[str], also_off
 
 def has_blocked_storage(node: ClusterNode) -> bool:
     """Check that a mount of *node* does not respond, or that ``pvesm status`` hangs there."""
-    status = _storage_states(node)
-    return bool(_hung_mounts(node)) or (status is not None and is_hanging(node, status))
+    return bool(_hung_mounts(node)) or is_hanging(node, node.probed_storage_states)
 
 
 def needs_storage_query(cluster: Cluster, node: ClusterNode) -> bool:
@@ -133,25 +121,20 @@ def needs_storage_query(cluster: Cluster, node: ClusterNode) -> bool:
     pvestatd mounts each enabled network storage and publishes its usage, unless that storage is offline or any storage
     blocks. A hung mount needs no confirmation. Overload can also delay the statistics, but does not rule out a fault.
     """
-    seen, mounts = node.get(STATISTICS), node.get(MOUNTS)
-    if not (seen and seen.or_none and mounts) or not mounts.is_read or seen.value.silent_seconds is None:
+    statistics, mounts = node.published_usage.or_none, node[MOUNTS]
+    if statistics is None or not mounts.is_read or statistics.silent_seconds is None:
         return False
     if _hung_mounts(node):
         return False
     storages, mounted = _remote_storages(cluster, node), {mount.directory for mount in mounts.value}
     if any(type_of(storage).is_mounted and directory_of(storage) not in mounted for storage in storages):
         return True
-    is_silent = seen.value.silent_seconds >= _MISSED_UPDATES_SECONDS
-    return is_silent or any(storage.id not in seen.value.storages for storage in storages)
-
-
-def _storage_states(node: ClusterNode) -> Seen[tuple[StorageStatus, ...]] | None:
-    return node.storage_states if node.has(ROOM) else node.get(STORAGE_STATES)
+    is_silent = statistics.silent_seconds >= _MISSED_UPDATES_SECONDS
+    return is_silent or any(storage.id not in statistics.storages for storage in storages)
 
 
 def _remote_storages(cluster: Cluster, node: ClusterNode) -> list[Storage]:
-    storages = node_storages(cluster, node)
-    return [storage for storage in storages if type_of(storage).is_share and not storage.disabled]
+    return [storage for storage in cluster.storages_on(node) if type_of(storage).is_share and not storage.disabled]
 
 
 def _storage_finding(cluster: Cluster, name: str, mounts: Mapping[str, Mount]) -> Finding:
@@ -175,8 +158,7 @@ def _storage_finding(cluster: Cluster, name: str, mounts: Mapping[str, Mount]) -
 
 
 def _hung_mounts(node: ClusterNode) -> list[Mount]:
-    seen = node.get(MOUNTS)
-    return [mount for mount in (seen.or_else(()) if seen else ()) if mount.hangs or mount.error]
+    return [mount for mount in node[MOUNTS].or_else(()) if mount.hangs or mount.error]
 
 
 def _storages_on(cluster: Cluster, node: ClusterNode, mount: Mount) -> tuple[str, ...]:

@@ -14,7 +14,6 @@ from pvefleet.core.findings import kernel
 from pvefleet.core.findings.kind import Kind, PlaceholderValue
 from pvefleet.core.formatting import listed, span
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.host.network import NETWORK
 from pvefleet.features.diagnosis.host_health.guests_at_risk import (
     AtRisk,
     container_on,
@@ -241,17 +240,15 @@ def _blocked_process(cluster: Cluster, event: KernelEvent) -> str:
 
 def _built_on(node: ClusterNode, names: Sequence[str]) -> set[str]:
     """Return the devices whose errors follow from those of the named devices: partitions, volumes and namespaces."""
-    seen = node.get(BLOCK_DEVICES)
     namespaces = {name for name in names if name.startswith("nvme") and name.rpartition("n")[0] in names}
-    devices = [device for disk in (seen.or_else(()) if seen else ()) for device in disk.with_descendants()]
+    devices = [device for disk in node[BLOCK_DEVICES].or_else(()) for device in disk.with_descendants()]
     failing = [device for device in devices if {device.kernel_name, device.kernel_name.rpartition("n")[0]} & {*names}]
     children = (child for device in failing for child in device.children)
     return namespaces | {part.kernel_name for child in children for part in child.with_descendants()}
 
 
 def _serial_numbers(node: ClusterNode, names: Sequence[str]) -> Iterator[str]:
-    seen = node.get(BLOCK_DEVICES)
-    for disk in seen.or_else(()) if seen else ():
+    for disk in node[BLOCK_DEVICES].or_else(()):
         if disk.identifiers and {disk.kernel_name, disk.kernel_name.rpartition("n")[0]} & {*names[:_MAX_QUOTES]}:
             yield f"ID of {disk.kernel_name}: {disk.identifiers[0]}"
 
@@ -288,8 +285,7 @@ def _nic_findings(recent: _RecentFaults) -> Iterator[Finding]:
 
 def _guests_behind(cluster: Cluster, node: ClusterNode, nics: Sequence[str]) -> AtRisk:
     """Return the running guests on a bridge that is connected to one of *nics*, directly or by a bond or VLAN."""
-    network, running = node.get(NETWORK), running_guests(node)
-    interfaces = network.interfaces.or_none if network else None
+    interfaces, running = node.interfaces.or_none, running_guests(node)
     if interfaces is None:
         return AtRisk(is_complete=False)
     connected, size = set(nics), 0

@@ -13,20 +13,18 @@ from pvefleet.core.findings.network import (
     PORT_NOT_WORKING,
 )
 from pvefleet.core.formatting import listed
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.host.network import NETWORK, PENDING_FILE, NetworkConfig
+from pvefleet.facts.host.network import PENDING_FILE, NetworkConfig
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.network.interfaces import NodeNetwork, PortFault, PortState, node_network, running_guests
 from pvefleet.model.network.isolation import isolated_nodes
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.health import unread_source_findings
-from pvefleet.model.replicas.volumes import split_properties
 
 
 def network_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the findings about each node's network. Each faulty port appears in one finding only."""
     for node in cluster.responding_nodes:
-        yield from unread_source_findings(node, (node[NETWORK].interfaces, node[NETWORK].files))
+        yield from unread_source_findings(node, (node.interfaces, node.network_files))
         if network := node_network(node):
             yield from _NodeChecks(cluster, network).findings()
         yield from _pending_change_findings(cluster, node)
@@ -125,7 +123,7 @@ class _NodeChecks:
 
     def _are_guests_known(self) -> bool:
         node = self.facts.node(self.name)
-        return node.guest_processes.is_read and bool(node[GUEST_CONFIGS].files.or_none)
+        return node.guest_processes.is_read and node.config_files.is_read
 
     def _guests_on(self, bridges: Sequence[str]) -> list[int]:
         return _guests_on(self.facts, self.facts.node(self.name), bridges)
@@ -134,16 +132,8 @@ class _NodeChecks:
 def _guests_on(cluster: Cluster, node: ClusterNode, bridges: Sequence[str]) -> list[int]:
     """Return the running guests of *node* that have a network device on one of *bridges*."""
     running = set(running_guests(node))
-    return [
-        guest.vmid
-        for guest in (cluster.guests if running and bridges and node.has(GUEST_CONFIGS) else ())
-        if guest.vmid in running
-        and guest.conf
-        and any(
-            key.startswith("net") and split_properties(f",{value}")[1].get("bridge") in bridges
-            for key, value in guest.conf.options
-        )
-    ]
+    guests = cluster.guests if running and bridges and node.config_files.was_polled else ()
+    return [guest.vmid for guest in guests if guest.vmid in running and not guest.bridges.isdisjoint(bridges)]
 
 
 def _guest_lines(guests: Sequence[int]) -> list[str]:
@@ -151,7 +141,7 @@ def _guest_lines(guests: Sequence[int]) -> list[str]:
 
 
 def _pending_change_findings(cluster: Cluster, node: ClusterNode) -> Iterator[Finding]:
-    files = node[NETWORK].files.or_none
+    files = node.network_files.or_none
     if files is None or files.pending is None:
         return
     current = files.current or NetworkConfig((), {}, {})

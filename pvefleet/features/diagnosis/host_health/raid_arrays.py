@@ -9,7 +9,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.disks import RAID_DEGRADED, RAID_FAILED
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.formatting import listed
-from pvefleet.facts.storage.device_mapper import ACTIVE, INACTIVE, MAPPED_DEVICES, RaidArray
+from pvefleet.facts.storage.device_mapper import ACTIVE, INACTIVE, RaidArray
 from pvefleet.features.diagnosis.host_health import guests_at_risk
 from pvefleet.features.diagnosis.sources.raid_arrays import RAID_ARRAYS
 from pvefleet.model.cluster import Cluster
@@ -36,7 +36,7 @@ def raid_findings(cluster: Cluster) -> Iterator[Finding]:
         for array in faulty_md_arrays(node):
             fix = _REBUILD_FIX if array.recovery else () if array.level else _NOT_STARTED_FIX
             yield _finding(cluster, node, array, "RAID array", () if _has_failed(array) else fix)
-        mapped = node[MAPPED_DEVICES].or_none
+        mapped = node.mapped_devices.or_none
         for array in filter(_is_faulty, mapped.raid_volumes if mapped else ()):
             first = RAID_FAILED.fix[0] if _has_failed(array) else _KEEP_DISKS if array.recovery else _REPAIR_VOLUME
             yield _finding(cluster, node, array, "LVM RAID volume", (first, _LIST_VOLUMES))

@@ -10,7 +10,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.disks import ALL_PATHS_LOST, ISCSI_SESSION_DOWN, PATH_LOST
 from pvefleet.core.formatting import listed
 from pvefleet.core.storage.types import uses_kernel_initiator
-from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES, MultipathDevice
+from pvefleet.facts.storage.device_mapper import MultipathDevice
 from pvefleet.features.diagnosis.host_health import guests_at_risk
 from pvefleet.features.diagnosis.host_health.guests_at_risk import AtRisk
 from pvefleet.features.diagnosis.sources.iscsi_sessions import ISCSI_SESSIONS, IscsiSession
@@ -21,7 +21,7 @@ from pvefleet.model.node import ClusterNode
 def path_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the findings about each node's paths. A lost session below a multipath device counts as a lost path."""
     for node in cluster.responding_nodes:
-        mapped = node[MAPPED_DEVICES].or_none
+        mapped = node.mapped_devices.or_none
         devices = mapped.multipath if mapped else ()
         down = [session for session in node[ISCSI_SESSIONS].or_else(()) if session.state != "LOGGED_IN"]
         yield from _multipath_findings(cluster, node, devices, down)
@@ -62,7 +62,7 @@ def _at_risk(cluster: Cluster, node: ClusterNode, devices: Iterable[str], sessio
     targets = {session.target for session in sessions}
     direct = [
         storage.id
-        for storage in guests_at_risk.node_storages(cluster, node)
+        for storage in cluster.storages_on(node)
         if uses_kernel_initiator(storage) and storage.get("target") in targets
     ]
     on_devices = (guests_at_risk.on_block_device(cluster, node, device) for device in devices)

@@ -8,10 +8,7 @@ from pvefleet.core.advice import native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.health import SERVICE_DOWN, STATUS_DAEMON_STALLED
 from pvefleet.core.formatting import span
-from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.host.services import HA_DAEMONS, SCHEDULER, UNITS, WEB_DAEMONS
-from pvefleet.facts.host.usage import STATISTICS
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.diagnosis.host_health.hung_mounts import has_blocked_storage, hung_storages, suspected_storages
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
@@ -49,7 +46,7 @@ def _is_faulty(cluster: Cluster, node: ClusterNode, unit: str) -> bool:
         return False
     if state is ServiceState.RESTARTING:
         return True
-    if node.has(HEALTH) and unit in _CHECKED:
+    if node.corosync_conf_test.was_polled and unit in _CHECKED:
         return not (state is ServiceState.STOPPED and unit in OPTIONAL_WITHOUT_HA and is_ha_unused(cluster))
     if state is ServiceState.FAILED:
         # A cluster with HA resources has findings for HA's daemons.
@@ -75,8 +72,6 @@ def _service_finding(node: ClusterNode, unit: str) -> Finding:
 
 def is_ha_unused(cluster: Cluster) -> bool:
     """Check that the cluster is known to have no HA resources."""
-    if not cluster.has(HA):
-        return False
     model = cluster.ha
     return model.resources.is_read and model.manager is not None and not model.has_resources
 
@@ -84,8 +79,7 @@ def is_ha_unused(cluster: Cluster) -> bool:
 def stalled_daemon_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each running pvestatd that publishes nothing, unless its cause has a finding."""
     for node in cluster.responding_nodes:
-        seen = node.get(STATISTICS)
-        seconds = (seen.value.silent_seconds or 0) if seen and seen.or_none else 0
+        seconds = node.published_usage.map(lambda statistics: statistics.silent_seconds).or_none or 0
         if seconds < _STALLED_SECONDS or not is_status_daemon_running(node):
             continue
         if overload := tuple(overload_findings(node)):

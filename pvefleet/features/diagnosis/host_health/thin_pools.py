@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guests import VM_PAUSED_BY_IO_ERROR
-from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.features.diagnosis.host_health import guests_at_risk
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
@@ -28,8 +27,7 @@ def with_thin_pool_as_cause(cluster: Cluster, finding: Finding) -> Finding:
         return finding
     causes = []
     for node in cluster.responding_nodes:
-        seen = node.get(MACHINE_STATES)
-        states = seen.value.vms if seen and seen.or_none else {}
+        states = node.guest_states.value.vms if node.guest_states.is_read else {}
         paused = [vm for vmid, vm in states.items() if str(vmid) in finding.affected]
         used = {vm.volumes[disk].partition(":")[0] for vm in paused for disk in vm.failed_disks if disk in vm.volumes}
         for fault in pool_faults(node) if paused else ():

@@ -32,9 +32,7 @@ _RESILVER_FIX = (
 def pool_state_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each pool that is not ONLINE, on the nodes for which POOL_STATES was read."""
     for node in cluster.responding_nodes:
-        if (section := node.get(POOL_STATES)) is None:
-            continue
-        states, details = section[0].or_else({}), section[1].or_none
+        states, details = node[POOL_STATES][0].or_else({}), node[POOL_STATES][1].or_none
         for pool, state in states.items():
             if state == DEGRADED:
                 status = details.statuses.get(pool) if details else None

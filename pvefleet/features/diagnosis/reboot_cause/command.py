@@ -93,12 +93,10 @@ class _Investigator:
         self._unread: dict[str, None] = {}
         self._notes: list[str] = []
         self._shifts = dict.fromkeys((member.name for member in cluster.nodes), 0.0)
-        for member in cluster.responding_nodes:
-            if (machine := member.machine.or_none) and abs(
-                machine.clock_offset
-            ) > _MIN_SHIFT + machine.clock_uncertainty:
-                self._shifts[member.name] = machine.clock_offset
-                self._notes.append(_clock_note(member.name, machine.clock_offset))
+        for name, machine in cluster.machines.items():
+            if abs(machine.clock_offset) > _MIN_SHIFT + machine.clock_uncertainty:
+                self._shifts[name] = machine.clock_offset
+                self._notes.append(_clock_note(name, machine.clock_offset))
 
     def investigate(self, limit: int) -> Investigation:
         node, bmc = self._node, self._inquiry.bmc

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from pvefleet.core.fingerprint import is_in_another_cluster, read_fingerprint
 from pvefleet.core.formatting import listed
 from pvefleet.facts.agent.black_box import RunningGuests
-from pvefleet.facts.agent.boot_records import BOOT_RECORDS
 from pvefleet.features.diagnosis.reboot_cause.report import Event, MissingGuest, Origin
 from pvefleet.features.guest_power.was_running import choose_guests
 from pvefleet.features.guests.selector import ALL_GUESTS
@@ -16,11 +14,8 @@ from pvefleet.model.node import ClusterNode
 def black_box_records(cluster: Cluster, node: ClusterNode) -> list[tuple[str, RunningGuests]]:
     """Return the records of *node*, each with the node that holds it, oldest first."""
     records = [
-        (holder.name, record)
-        for holder in cluster.responding_nodes
-        for summary in holder[BOOT_RECORDS].or_else(())
-        if summary.node == node.pve_name
-        and not is_in_another_cluster(read_fingerprint(summary.fingerprint), cluster.fingerprint)
+        (holder, record)
+        for holder, summary in cluster.black_box_summaries(node)
         for record in (summary.before_boot, summary.running)
         if record
     ]
