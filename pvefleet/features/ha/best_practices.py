@@ -17,7 +17,7 @@ from pvefleet.core.findings.kind import PlaceholderValue
 from pvefleet.core.formatting import count, listed, size
 from pvefleet.core.storage.types import is_shared
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.observation import polled
 from pvefleet.features.guests.needs import Needs, needs_from_config
 from pvefleet.features.guests.placement.fit import Doubt, doubt_findings
 from pvefleet.features.guests.placement.node_fit import can_start
@@ -30,14 +30,12 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.ha.rule_conflicts import abbreviate_names
 from pvefleet.model.ha.rules import allowed_nodes_by_sid
-from pvefleet.model.ha.state import HaModel
+from pvefleet.model.ha.state import HaModel, is_wanted_by_ha
 from pvefleet.model.membership import Membership
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.quorum.state import quorum_row
 from pvefleet.model.replicas.volumes import local_disks
 
-_STARTED_STATES = frozenset({None, "enabled", "started"})
-"""The requested states in which HA keeps a guest running."""
 _MAX_EVIDENCE_LINES = 40
 """The maximum number of guests in the evidence of one finding."""
 SOFTDOG_NAME = "Software Watchdog"
@@ -89,8 +87,7 @@ def best_practice_findings(
         yield from _mapping_findings(cluster, protected)
         yield from _other_requirement_findings(cluster, protected)
         for node in cluster.responding_nodes:
-            if node.has(ROOM):
-                yield from unread_source_findings(node, (node.hardware, node.storage_states, node[ROOM].mappings))
+            yield from unread_source_findings(node, polled(node.hardware, node.storage_states, node.device_mappings))
 
 
 def _started_resources(cluster: Cluster, ha: HaModel) -> Iterator[_StartedResource]:
@@ -106,7 +103,7 @@ def _started_resources(cluster: Cluster, ha: HaModel) -> Iterator[_StartedResour
     for guest in cluster.guests:
         sid = sid_of(guest)
         resource = ha.resources.value.get(sid)
-        if resource is None or resource.state not in _STARTED_STATES or guest.conf is None or guest.outside:
+        if resource is None or not is_wanted_by_ha(resource) or guest.conf is None or guest.outside:
             continue
         requirements = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
         other_nodes = (allowed.get(sid, nodes) & nodes) - {guest.node}
@@ -180,9 +177,10 @@ def _pinned_guest_findings(cluster: Cluster, protected: Sequence[_StartedResourc
             f"{resource.sid} {resource.guest.name or ''}".rstrip() + f": {'; '.join(resource.blockers)}"
             for resource in pinned
         ]
-        subject = cluster.name or cluster.here or "cluster"
         vmids = [resource.guest.vmid for resource in pinned]
-        yield GUEST_BOUND_TO_ITS_NODE.finding(subject, message, _truncate(evidence), fix=fix, affected=vmids, **names)
+        yield GUEST_BOUND_TO_ITS_NODE.finding(
+            cluster.subject, message, _truncate(evidence), fix=fix, affected=vmids, **names
+        )
 
 
 def _fix_for_pinned_guest(
@@ -236,7 +234,7 @@ def _fix_for_pinned_guest(
 
 def _active_storages(cluster: Cluster) -> Mapping[str, frozenset[str]]:
     """Return the active storages of each node that reported its storage status."""
-    return {node.name: frozenset(node.free_space.value) for node in cluster.responding_nodes if node.free_space.is_read}
+    return cluster.answers(lambda node: node.free_space.map(frozenset))
 
 
 def _storage_findings(cluster: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:

@@ -7,7 +7,6 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from pvefleet.core.finding import Finding
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.ha.blocked_recovery import blocking_resources
 from pvefleet.features.ha.migration_loops import migration_loop_findings
 from pvefleet.features.ha.report import FailoverRow, HaGroupsReport, HaReport, HaRulesReport, HaServiceRow, HaSummary
@@ -105,11 +104,10 @@ def _all_ha_findings(
     evaluations: tuple[RuleEvaluation, ...],
     services: tuple[HaServiceRow, ...],
 ) -> list[Finding]:
-    subject = cluster.name or cluster.here or "cluster"
     return [
-        *manager_findings(cluster, view, subject),
+        *manager_findings(cluster, view, cluster.subject),
         *lrm_findings(cluster, view),
-        *resource_findings(view, evaluations, services, subject),
+        *resource_findings(view, evaluations, services, cluster.subject),
         *migration_loop_findings(cluster, view),
         *_rule_and_file_findings(cluster, members, view, evaluations),
     ]
@@ -121,7 +119,7 @@ def _rule_and_file_findings(
     return [
         *rule_findings(view, evaluations, members),
         *suspended_rule_findings(cluster, view),
-        *group_findings(view, cluster.name or cluster.here or "cluster"),
+        *group_findings(view, cluster.subject),
         *ha_file_findings(cluster, view),
         *ha_source_findings(cluster, view),
     ]
@@ -140,12 +138,7 @@ def _underlying_findings(cluster: Cluster, members: Membership) -> list[Finding]
 
 def _last_failover(cluster: Cluster, view: HaModel) -> tuple[FailoverRow | None, tuple[str, ...]]:
     """Return the last failover in any node's journal, and the nodes that were searched. The master can change."""
-    names = cluster.names
-    failovers_by_node = {
-        node.name: failovers.value
-        for node in cluster.responding_nodes
-        if (failovers := node[HA].failovers) and failovers.is_read
-    }
+    names, failovers_by_node = cluster.names, cluster.ha_failovers
     # The CRM logs a recovery before the attempt, which fails for a blocking resource.
     blocking = blocking_resources(view)
     last = max(

@@ -49,11 +49,10 @@ def disarm_findings(cluster: Cluster) -> Iterator[Finding]:
     """If HA must be disarmed, yield a finding for each node whose CRM cannot do that. Any node may become master."""
     if not must_disarm_ha(cluster):
         return
-    for node in cluster.responding_nodes:
-        version = node.version.value.version if node.version.or_none else ""
-        if version and lacks_disarm_command(version):
-            message = f"{node.name} runs Proxmox VE {version}, whose CRM does not support the disarm-ha command"
-            yield HA_NOT_DISARMABLE.finding(node.name, message)
+    for name, pve in cluster.answers(lambda node: node.version).items():
+        if lacks_disarm_command(pve.version):
+            message = f"{name} runs Proxmox VE {pve.version}, whose CRM does not support the disarm-ha command"
+            yield HA_NOT_DISARMABLE.finding(name, message)
 
 
 def with_ha_disarmed(steps: Iterable[Step], *, through: str) -> tuple[Step, ...]:

@@ -8,7 +8,6 @@ from dataclasses import dataclass, replace
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import RULE_MOVES_GUEST_TO_UNFIT_NODE
 from pvefleet.engine.reports.runs import GuestMove
-from pvefleet.facts.guests.room import ROOM
 from pvefleet.features.guests.listing import memory_mib
 from pvefleet.features.guests.needs import MIB
 from pvefleet.features.guests.placement.fit import Fit, doubt_findings
@@ -19,7 +18,7 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.ha.node_selection import Capacity, NodeLoads, placement_constraints
 from pvefleet.model.ha.state import HaModel
-from pvefleet.model.nodes.releases import CRM_COUNTS_ALL_GUESTS_SINCE, pve_release
+from pvefleet.model.nodes.releases import CRM_COUNTS_ALL_GUESTS_SINCE, release_of
 
 BASIC, STATIC = "basic", "static"
 
@@ -65,12 +64,8 @@ def estimate_placement(
 
 def _node_sizes(cluster: Cluster, online: frozenset[str]) -> Mapping[str, Capacity] | None:
     """Return the size of each of these nodes, or None if one is unknown. The CRM compares all nodes or none by size."""
-    hardware = {node.name: node.hardware.or_none for node in cluster.responding_nodes if node.has(ROOM)}
-    sizes = {
-        name: Capacity(node_hardware.cpus, node_hardware.memory)
-        for name, node_hardware in hardware.items()
-        if node_hardware and name in online
-    }
+    hardware = cluster.answers(lambda node: node.hardware)
+    sizes = {name: Capacity(host.cpus, host.memory) for name, host in hardware.items() if name in online}
     return sizes if sizes.keys() == online else None
 
 
@@ -95,9 +90,7 @@ def _number(text: str | None) -> float:
 
 def _counts_non_ha_guests(cluster: Cluster, view: HaModel) -> bool:
     manager = view.manager.master_node if view.manager else None
-    return any(
-        pve_release(node) >= CRM_COUNTS_ALL_GUESTS_SINCE for node in cluster.responding_nodes if node.name == manager
-    )
+    return release_of(cluster, manager or "") >= CRM_COUNTS_ALL_GUESTS_SINCE
 
 
 def check_target_fit(cluster: Cluster, guest: Guest, outcome: PredictedOutcome) -> Fit:

@@ -17,7 +17,7 @@ from pvefleet.model.ha.node_selection import (
     select_node,
     why_no_node_is_eligible,
 )
-from pvefleet.model.ha.state import HaModel
+from pvefleet.model.ha.state import HaModel, is_wanted_by_ha
 
 _MAX_ROUNDS = 20
 
@@ -138,7 +138,7 @@ def _initial_services(view: HaModel, constraints: PlacementConstraints, alive: f
             source=node,
             node=node,
             state=_initial_state(state, resource, node in alive),
-            starts=resource.state in (None, "enabled", "started"),
+            starts=is_wanted_by_ha(resource),
             failback=constraints.failback.get(sid, resource.failback is not False),
             maintenance_node=known.maintenance_node if known else None,
         )

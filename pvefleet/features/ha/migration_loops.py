@@ -8,8 +8,7 @@ from parsers.manager_status import ServiceStatus
 from pvefleet.core.advice import Fix, native_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import HA_MIGRATION_TOO_LONG
-from pvefleet.facts.guests.tasks import GUEST_TASKS
-from pvefleet.facts.pve.ha import HA, FailingMigration
+from pvefleet.facts.pve.ha import FailingMigration
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.state import HaModel
@@ -18,7 +17,7 @@ from pvefleet.model.ha.state import HaModel
 def migration_loop_findings(cluster: Cluster, view: HaModel) -> Iterator[Finding]:
     """Yield a finding for each HA resource whose migration keeps failing."""
     for node in cluster.responding_nodes:
-        for failing in node[HA].failing_migrations if node.has(HA) else ():
+        for failing in node.failing_migrations:
             service = view.services.get(f"vm:{failing.vmid}") or view.services.get(f"ct:{failing.vmid}")
             if service and service.node == node.name:
                 yield _finding(with_advice_facts(cluster), view, service, failing)
@@ -28,7 +27,7 @@ def _finding(cluster: Cluster, view: HaModel, service: ServiceStatus, failing: F
     # A healthy cluster.status does not pay for this import.
     from pvefleet.features.guests.placement.prerequisites import why_migration_fails
 
-    node, recent = service.node, cluster.node(service.node)[GUEST_TASKS].or_none
+    node, recent = service.node, cluster.node(service.node).recent_guest_tasks.or_none
     errors = [task.errors for task in (recent.tasks if recent else ()) if task.vmid == failing.vmid and task.errors]
     evidence = list(errors[-1]) if errors else []
     fix: Fix = (native_step(f"Read the task log on {node}", f"pvenode task log {failing.upid}", node=node),)

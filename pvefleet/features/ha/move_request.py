@@ -235,10 +235,9 @@ def _sids_by_vmid(cluster: Cluster) -> Mapping[str, str]:
 @cached_per_facts
 def _vmids_by_name(cluster: Cluster) -> Mapping[str, Sequence[str]]:
     vmids = defaultdict(list)
-    for node in cluster.responding_nodes:
-        if guests := node.local_guests.or_none:
-            for guest in (*guests.vms, *guests.containers):
-                vmids[guest.name].append(str(guest.vmid))
+    for guests in cluster.answers(lambda node: node.local_guests).values():
+        for guest in (*guests.vms, *guests.containers):
+            vmids[guest.name].append(str(guest.vmid))
     return vmids
 
 

@@ -24,7 +24,7 @@ from pvefleet.features.ha.report import (
 from pvefleet.features.ha.rule_compliance import RuleEvaluation, worst_compliance
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_kinds import RuleKind
-from pvefleet.model.ha.state import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode
+from pvefleet.model.ha.state import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode, requested_state_of
 
 _INACTIVE_STATES = frozenset({"stopped", "freeze", "error", "request_start"})
 """The states in which a resource does not count as active, as in Proxmox VE's ``count_active_services``."""
@@ -62,7 +62,7 @@ def _service_row(
         crm_state=service.state if service else None,
         node=node,
         target=service.target if service else None,
-        requested=_requested_state(resource) if resource else None,
+        requested=requested_state_of(resource) if resource else None,
         verdict=worst_compliance(placement.verdict for placement in placements),
         placements=placements,
         max_restart=None if resource is None else _or_one(resource.max_restart),
@@ -75,11 +75,6 @@ def _service_row(
 
 def _or_one(value: int | None) -> int:
     return 1 if value is None else value
-
-
-def _requested_state(resource: HaResource) -> str:
-    """Return the requested state. The default is ``started``, for which ``enabled`` is an old alias."""
-    return "started" if resource.state in (None, "enabled") else str(resource.state)
 
 
 def guest_exists(view: HaModel, sid: str) -> bool | None:
@@ -96,7 +91,7 @@ def _display_state(view: HaModel, sid: str, resource: HaResource | None, service
         return "?"
     if resource is None:
         return "deleting"
-    requested = _requested_state(resource)
+    requested = requested_state_of(resource)
     if requested == "ignored":
         return "ignored"
     if view.manager.disarm and view.manager.disarm.mode == "ignore" and view.manager.disarm.state == "disarmed":

@@ -23,7 +23,7 @@ from pvefleet.facts.section import Reads
 from pvefleet.features.guests.steps import pending_imports
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.ha.state import HaModel
+from pvefleet.model.ha.state import HaModel, requested_state_of
 from pvefleet.model.nodes.releases import pve_release
 from pvefleet.model.runs.storage import prefer_writable
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
@@ -93,8 +93,7 @@ def settings_of(resource: HaResource, wanted: str = "", replaced: str | None = N
         text = str(int(value)) if isinstance(value, bool) else str(value)
         if value is not None and text != DEFAULTS.get(name, ""):
             options[name] = text
-    state = STARTED if resource.state in (None, "enabled") else str(resource.state)
-    return HaSettings(state, tuple(sorted(options.items())))
+    return HaSettings(requested_state_of(resource), tuple(sorted(options.items())))
 
 
 def has_settings(cluster: Cluster, *, sid: str, wanted: HaSettings | None, replaced: str | None = None) -> Verdict:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
-from typing import Any
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import (
@@ -21,8 +20,6 @@ from pvefleet.core.findings.ha import (
     RULES_WITH_PVE8_NODE,
 )
 from pvefleet.core.formatting import count
-from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.facts.pve.ha import HA, HaFacts
 from pvefleet.features.ha.report import Compliance
 from pvefleet.features.ha.rule_compliance import RuleEvaluation
 from pvefleet.model.cluster import Cluster
@@ -124,7 +121,7 @@ def ha_file_findings(cluster: Cluster, view: HaModel) -> Iterator[Finding]:
         return
     reference = dict(view.files.digests)
     for node in cluster.responding_nodes:
-        files = node[HA].files.or_none
+        files = node.ha_files.or_none
         if files is None or node.name == view.source_node:
             continue
         digests = dict(files.digests)
@@ -140,17 +137,5 @@ def ha_file_findings(cluster: Cluster, view: HaModel) -> Iterator[Finding]:
 def ha_source_findings(cluster: Cluster, view: HaModel) -> Iterator[Finding]:
     """Yield findings for HA sources that could not be read or parsed. Shared files are reported for one node only."""
     for node in cluster.responding_nodes:
-        if node.has(HA):
-            yield from unread_source_findings(
-                node, _observations(node[HA], is_source_node=node.name == view.source_node)
-            )
-
-
-def _observations(ha: HaFacts, *, is_source_node: bool) -> Iterator[Seen[Any]]:
-    yield ha.files
-    yield ha.watchdog
-    yield ha.units
-    if ha.moving.kind is not ProblemKind.ABSENT:
-        yield ha.moving
-    if ha.files.or_none and is_source_node:
-        yield from ha.files.value.observations
+        shared = view.files.observations if view.files and node.name == view.source_node else ()
+        yield from unread_source_findings(node, (*node.ha_readings, *shared))

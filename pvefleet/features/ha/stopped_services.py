@@ -6,7 +6,7 @@ The CRM and the LRM both need watchdog-mux, and watchdog-mux needs exclusive acc
 from __future__ import annotations
 
 from pvefleet.core.advice import Fix, manual_step, native_step, remark
-from pvefleet.facts.host.services import HA_DAEMONS, UNIT_JOURNALS
+from pvefleet.facts.host.services import HA_DAEMONS
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
@@ -70,5 +70,5 @@ def start_services_fix(cluster: Cluster, view: HaModel, node: HaNode) -> Fix:
 
 
 def _has_logged(cluster: Cluster, name: str, error: str) -> bool:
-    journal = with_advice_facts(cluster).node(name)[UNIT_JOURNALS].or_else({}).get(WATCHDOG_MUX, ())
+    journal = with_advice_facts(cluster).node(name).journal_of(WATCHDOG_MUX).or_else(())
     return any(error in line for line in failure_lines(journal))

@@ -10,7 +10,6 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import GUESTS_WITHOUT_NODE, NODE_WOULD_RUN_OUT_OF_MEMORY, REMAINING_NODES_LOSE_QUORUM
 from pvefleet.core.formatting import size
-from pvefleet.facts.guests.room import ROOM
 from pvefleet.features.guests.placement.fit import Doubt, doubt_findings
 from pvefleet.features.guests.placement.host_tuning import host_tuning_findings
 from pvefleet.features.guests.provider_findings import explain_lost_quorum, lost_storage_findings
@@ -183,7 +182,7 @@ def _node_outcomes(
     known = {sid_of(guest): guest for guest in cluster.guests}
     running = {sid for sid, guest in known.items() if guest.state is GuestState.RUNNING}
     before = Counter(known[sid].node for sid in running)
-    memory = {node.name: node.hardware.or_none for node in cluster.responding_nodes if node.has(ROOM)}
+    memory = cluster.answers(lambda node: node.hardware)
     arrivals: Counter[str] = Counter()
     departures: Counter[str] = Counter()
     arriving: Counter[str] = Counter()

@@ -6,7 +6,6 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from parsers.ha_resources_cfg import HaResource
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.ha.rule_settings import RuleSettings, with_group, with_rules
 from pvefleet.model.cluster import Cluster
@@ -40,14 +39,13 @@ def _with_ha_config(cluster: Cluster, view: HaModel) -> Cluster:
     """Return the facts with the HA configuration on every node replaced by that of *view*."""
     nodes = []
     for node in cluster.nodes:
-        files = node[HA].files.or_none
-        if node.has(HA) and files:
+        if files := node.ha_files.or_none:
             files = replace(
                 files,
                 resources=files.resources.with_value(tuple(view.resources.or_else({}).values())),
                 rules=files.rules.with_value(tuple(view.rules.or_else(()))),
                 groups=files.groups.with_value(tuple(view.groups.or_else({}).values())),
             )
-            node = node.with_value(HA, replace(node[HA], files=node[HA].files.with_value(files)))
+            node = node.with_ha_files(files)
         nodes.append(node)
     return replace(cluster, nodes=tuple(nodes))
