@@ -256,7 +256,7 @@ def recovery_steps(
 def ceph_has_recovered(cluster: Cluster, *, following: tuple[str, str] | None) -> Verdict:
     """Check that Ceph has recovered all data, or that the next node has already gone down."""
     if following is not None:
-        seen = next((node.machine.or_none for node in cluster.responding_nodes if node.name == following[0]), None)
+        seen = cluster.machines.get(following[0])
         if seen is None or seen.boot_id != following[1]:
             return MET
     return ceph_health.all_pgs_clean(cluster)

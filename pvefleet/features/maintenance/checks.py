@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from parsers.manager_status import ServiceStatus
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
+from pvefleet.facts.guests.tasks import GuestTask
 from pvefleet.features.corosync.restart_corosync import is_two_node_without_qdevice
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.guest_marks import lock_holding_tasks, marked_guest
@@ -118,7 +118,7 @@ def _without_target(cluster: Cluster, view: HaModel, node: str, active: Sequence
 
 def _migration_tasks(cluster: Cluster, service: ServiceStatus) -> tuple[list[GuestTask], float]:
     """Return the resource's migration tasks on its node, oldest first, and that node's clock. Empty if not read."""
-    recent = cluster.node(service.node)[GUEST_TASKS].or_none
+    recent = cluster.node(service.node).recent_guest_tasks.or_none
     if recent is None:
         return [], 0.0
     vmid = int(service.sid.partition(":")[2])

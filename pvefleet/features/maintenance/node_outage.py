@@ -57,11 +57,9 @@ def findings(
         yield REBOOT_LOSES_QUORUM.finding(subject, message, fix=missing_votes_fix(cluster))
     else:
         yield from dict.fromkeys(finding for node in nodes for finding in votes.corosync_stop_findings(cluster, node))
-    for node in (member for member in cluster.responding_nodes if member.name in nodes):
-        if node.machine.or_none and node.machine.value.hostname == here:
-            yield RUNNING_ON_TARGET_NODE.finding(
-                node.name, f"cannot shut down {node.name}: this command is running on it"
-            )
+    for name, machine in cluster.machines.items():
+        if name in nodes and machine.hostname == here:
+            yield RUNNING_ON_TARGET_NODE.finding(name, f"cannot shut down {name}: this command is running on it")
     yield from ceph_steps.findings(cluster, nodes)
 
 
@@ -85,8 +83,7 @@ def cluster_can_spare(cluster: Cluster, *, node: str, accepted: Sequence[str]) -
 
 def has_rebooted(cluster: Cluster, *, node: str, since: str) -> Verdict:
     """Check that the node's boot ID is no longer *since*."""
-    seen = cluster.find_node(node)
-    machine = seen.machine.or_none if seen else None
+    machine = cluster.machines.get(node)
     if machine is None:
         return unmet(f"{node} is unreachable")
     return MET if machine.boot_id != since else unmet(f"{node} has not rebooted yet")

@@ -262,7 +262,7 @@ class Reboot(Procedure[Premise]):
         ]
 
     def _runs_on(self, cluster: Cluster, node: str) -> bool:
-        machine = next((member.machine.or_none for member in cluster.responding_nodes if member.name == node), None)
+        machine = cluster.machines.get(node)
         return next_boot.runs_on_or_through(cluster, node) or (machine is not None and machine.hostname == self.here)
 
     def _drain_steps(self, turn: Turn, end_maintenance: ActionStep | None) -> Iterator[Step]:
@@ -433,7 +433,7 @@ def _with_lists(cluster: Cluster, turn: Turn) -> Turn:
 def turn_of(cluster: Cluster, node: str, verdicts: GuestVerdicts) -> Turn:
     """Return the turn of *node*: its drain plan, and the boot ID by which its reboot is recognized."""
     found = plan_drain(cluster, node, verdicts)
-    machine = next((member.machine.or_none for member in cluster.responding_nodes if member.name == node), None)
+    machine = cluster.machines.get(node)
     if machine is None:
         raise Refused(f"the boot ID of {node} could not be read")
     return Turn(found, machine.boot_id, checks.in_maintenance(cluster, node=node).met, blocked=bool(verdicts.blocked))

@@ -16,7 +16,6 @@ from pvefleet.features.migration import destination
 from pvefleet.features.migration.destination import Migration, MigrationMode
 from pvefleet.features.migration.plan import largest_first, place_guest
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.inventory import CONSOLE_TASKS
 from pvefleet.model.verdict import MET, Blocker, Verdict, blocked, unmet
 
 READS = frozenset({GUESTS, GUEST_MARKS, HA})
@@ -30,16 +29,15 @@ def nothing_runs(cluster: Cluster, *, node: str, targets: Sequence[Collection[st
         targets: groups of nodes to which the advice may migrate a guest, the best group first. Without a target, the
             advice is to shut the guest down.
     """
-    seen, processes = cluster.responding_node(node), cluster.node(node).guest_processes.or_none
-    tasks = seen[GUEST_MARKS].tasks.or_none if seen else None
-    if processes is None or tasks is None:
+    processes, busy = cluster.node(node).guest_processes.or_none, cluster.node(node).busy_with.or_none
+    if processes is None or busy is None:
         return unmet(f"the running guests and tasks on {node} could not be read")
     if staying := _staying_guests(cluster, node):
         advice = partial(_removal_fix, node=node, vmids=staying, targets=targets)
         return blocked(_describe(node, staying), Blocker(staying, advice, destination.READS))
     if processes.running:
         return unmet(f"guests still running on {node}: {', '.join(map(str, sorted(processes.running)))}")
-    if busy := [task.upid.type for task in tasks if task.upid.type not in CONSOLE_TASKS]:
+    if busy:
         return unmet(f"a task is still running on {node}: {busy[0]}")
     return unmet(f"a backup is still running on {node}") if processes.with_process else MET
 
@@ -58,9 +56,8 @@ def _describe(node: str, vmids: Sequence[int]) -> str:
 
 def _staying_guests(cluster: Cluster, node: str) -> tuple[int, ...]:
     """Return the running guests of *node* that are known to have no task, and that HA is not going to move."""
-    seen, processes, ha = cluster.responding_node(node), cluster.node(node).guest_processes.or_none, cluster.ha
-    tasks = seen[GUEST_MARKS].tasks.or_none if seen else None
-    if processes is None or tasks is None or any(task.upid.type in _BULK_TASKS for task in tasks):
+    processes, busy, ha = cluster.node(node).guest_processes.or_none, cluster.node(node).busy_with.or_none, cluster.ha
+    if processes is None or busy is None or any(kind in _BULK_TASKS for kind in busy):
         return ()
     if ha.manager is None or not ha.resources.is_read:
         return ()

@@ -34,13 +34,13 @@ _DECISION_TIMEOUT = 120.0
 
 def needs_reboot(cluster: Cluster, node: str) -> bool | None:
     """Return whether a reboot would change the kernel of *node*, or None if that is unknown."""
-    boot = cluster.node(node)[NEXT_BOOT].or_none
+    boot = cluster.node(node).kernels.or_none
     return None if boot is None else boot.kernel != boot.running
 
 
 def needs_upgrade(cluster: Cluster, node: str) -> bool | None:
     """Return whether apt would change a package according to the current package lists, or None if that is unknown."""
-    state, upgrade = cluster.node(node)[PACKAGES].or_none, cluster.node(node)[UPGRADE].or_none
+    state, upgrade = cluster.node(node)[PACKAGES].or_none, cluster.node(node).pending_upgrade.or_none
     if state is None or upgrade is None:
         return None
     return bool(state.half_done or upgrade.installs or upgrade.removals)
@@ -74,7 +74,7 @@ def restarts_corosync(cluster: Cluster, node: str) -> bool:
     """Return whether the pending upgrade of *node* includes corosync, whose package restarts it if it runs."""
     if cluster.is_standalone:
         return False
-    upgrade = cluster.node(node)[UPGRADE].or_none
+    upgrade = cluster.node(node).pending_upgrade.or_none
     return upgrade is not None and any(package.name == "corosync" for package in upgrade.installs)
 
 
@@ -145,7 +145,7 @@ def _needs_no_drain(cluster: Cluster, *, node: str) -> Verdict:
 
 def pending_packages(cluster: Cluster, node: str) -> NodePackages:
     """Return what an upgrade of *node* would change according to its current package lists."""
-    upgrade, boot = cluster.node(node)[UPGRADE].or_none, cluster.node(node)[NEXT_BOOT].or_none
+    upgrade, boot = cluster.node(node).pending_upgrade.or_none, cluster.node(node).kernels.or_none
     if upgrade is None or boot is None:
         boot = None
     else:
@@ -170,9 +170,8 @@ def package_results(outcome: Outcome[Any], since: Mapping[str, int]) -> Details:
 
 def _upgrade_result(cluster: Cluster, node: str, since: int) -> NodePackages:
     changes = _changes_made(cluster, node, update_packages.upgrade_number(since))
-    return _node_packages(
-        cluster, node, changes, cluster.node(node)[UPGRADE].or_none, cluster.node(node)[NEXT_BOOT].or_none
-    )
+    host = cluster.node(node)
+    return _node_packages(cluster, node, changes, host.pending_upgrade.or_none, host.kernels.or_none)
 
 
 def _changes_made(cluster: Cluster, node: str, number: int) -> tuple[PackageChange, ...] | None:

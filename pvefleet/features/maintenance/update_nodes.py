@@ -45,7 +45,6 @@ from pvefleet.features.maintenance import boot_gate, update_need, update_package
 from pvefleet.model import cluster_health
 from pvefleet.model.advice.votes import missing_votes_fix
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.inventory import CONSOLE_TASKS
 from pvefleet.model.quorum import qdevice, votes
 from pvefleet.model.quorum.timers import cluster_timers
 from pvefleet.model.services import ServiceState, service_state
@@ -285,8 +284,7 @@ def _corosync_would_restart(cluster: Cluster, *, node: str) -> Verdict:
 
 def _no_task_runs(cluster: Cluster, *, node: str) -> Verdict:
     """Check that no task runs on *node*. A task that ends while pmxcfs restarts can leave its guest locked."""
-    tasks = cluster.node(node)[GUEST_MARKS].tasks.value
-    busy = [task.upid.type for task in tasks if task.upid.type not in CONSOLE_TASKS]
+    busy = cluster.node(node).busy_with.value
     return unmet(f"a task is still running on {node}: {busy[0]}") if busy else MET
 
 

@@ -111,7 +111,7 @@ def apt_update_count(cluster: Cluster, node: str) -> int | None:
 def findings(cluster: Cluster, nodes: tuple[str, ...]) -> Iterator[Finding]:
     """Yield what blocks the upgrades according to the current package lists, and the packages that would be removed."""
     for node in (member for member in cluster.responding_nodes if member.name in nodes):
-        state, upgrade = node[PACKAGES].or_none, node[UPGRADE_SECTION].or_none
+        state, upgrade = node[PACKAGES].or_none, node.pending_upgrade.or_none
         if state and state.half_done:
             yield PACKAGES_PARTLY_INSTALLED.finding(node.name, _partial_install_message(node.name, state))
         elif upgrade is None:
@@ -133,7 +133,7 @@ def upgrade_is_allowed(cluster: Cluster, *, node: str) -> Verdict:
         return unmet(f"the package status of {node} could not be read")
     if state.half_done:
         return failed_permanently(_repair_message(node, state))
-    upgrade = seen[UPGRADE_SECTION].or_none
+    upgrade = seen.pending_upgrade.or_none
     if upgrade is None:
         return unmet(_unknown(seen))
     if _removes_proxmox(upgrade):
@@ -150,7 +150,7 @@ def _allowed_by_new_lists(cluster: Cluster, *, node: str) -> Verdict:
 
 def _lists_are_new(cluster: Cluster, *, node: str, number: int) -> Verdict:
     """Check that update *number* of the package lists has finished. An unreachable node is updated in its own turn."""
-    if not any(member.name == node for member in cluster.responding_nodes):
+    if not cluster.node(node).responded:
         return MET
     found = apt_update_count(cluster, node)
     if found is not None and found >= number:
@@ -369,7 +369,7 @@ def _repair_message(node: str, state: PackageState) -> str:
 
 
 def _unknown(node: ClusterNode) -> str:
-    problem = node[UPGRADE_SECTION].problem if node.has(UPGRADE_SECTION) else None
+    problem = node.pending_upgrade.problem if node.pending_upgrade.was_polled else None
     return f"could not simulate the upgrade of {node.name}: {problem.message if problem else 'apt was not run'}"
 
 
