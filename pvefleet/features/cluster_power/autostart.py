@@ -34,11 +34,6 @@ exec "$1" set "$2" --onboot 1
 """
 
 
-def starts_with_node(guest: Guest) -> bool:
-    """Check that the guest's configuration was read and asks for a start at boot."""
-    return guest.conf is not None and guest.conf.get("onboot") == "1" and not guest.is_template
-
-
 def guests_to_keep_off(cluster: Cluster) -> tuple[ClusterGuest, ...]:
     """Return the stopped HA guests whose ``onboot`` option can be cleared."""
     return tuple(
@@ -68,7 +63,7 @@ def _would_start(cluster: Cluster) -> Iterator[Guest]:
     resources = cluster.ha.resources.or_else({})
     for guest in cluster.guests:
         resource = resources.get(sid_of(guest))
-        if resource and resource.state in (STOPPED, DISABLED) and (guest.conf is None or starts_with_node(guest)):
+        if resource and resource.state in (STOPPED, DISABLED) and (guest.conf is None or guest.starts_at_boot.is_yes):
             yield guest
 
 
@@ -136,6 +131,6 @@ def _has_onboot(cluster: Cluster, *, vmids: Sequence[int], onboot: bool) -> Verd
         guest = guests.get(vmid)
         if guest is None or guest.conf is None:
             return unmet(f"the configuration of guest {vmid} could not be read")
-        if starts_with_node(guest) != onboot:
+        if guest.starts_at_boot.is_yes != onboot:
             return unmet(f"guest {vmid} does not have onboot: {int(onboot)}")
     return MET

@@ -7,7 +7,6 @@ from collections.abc import Collection
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.agent.boot_records import BOOT_RECORDS, TASK_HISTORY
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
 from pvefleet.features.guest_power import was_running
@@ -30,9 +29,9 @@ def running_before(
     if not inventory.known:
         raise Refused("the guest list could not be read", hint=suggest(TaskCall("cluster.status")))
     for node in cluster.responding_nodes:
-        if ProblemKind.TIMED_OUT in (node[BOOT_RECORDS].kind, node[TASK_HISTORY].kind):
+        if ProblemKind.TIMED_OUT in (node.black_box.kind, node.task_history.kind):
             raise Refused(f"reading the black box or the task history timed out on {node.name}", hint="try again")
-    now = max((node.machine.value.clock for node in cluster.responding_nodes if node.machine.or_none), default=0.0)
+    now = max((machine.clock for machine in cluster.machines.values()), default=0.0)
     owners = {guest.node for guest in inventory.guests}
     for name in (node.name for node in cluster.nodes if node.name in nodes and node.name in owners):
         choice = was_running.choose_guests(cluster, ALL_GUESTS, (name,))

@@ -63,7 +63,7 @@ def wait_for_storages_step(level: int, storages: Sequence[str]) -> VerificationS
 
 def _are_active(cluster: Cluster, *, names: Sequence[str]) -> Verdict:
     for node in cluster.responding_nodes:
-        for storage in node[STORAGES].storages.value:
+        for storage in node.storage_states.value:
             if storage.name in names and storage.status not in ("active", "disabled"):
                 return unmet(f"storage {storage.name} is not active on {node.name}")
     return MET

@@ -56,7 +56,6 @@ from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.guests.identity import identity_of
-from pvefleet.model.guests.inventory import CONSOLE_TASKS
 
 READS = frozenset(
     {GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, BLACK_BOX, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS}
@@ -181,8 +180,7 @@ class ShutdownCluster(Procedure[Premise]):
         for node in cluster.nodes:
             if not node.responded:
                 yield SITE_NODE_UNREACHABLE.finding(node.name, f"{node.name} is unreachable")
-            tasks = node[GUEST_MARKS].tasks.or_else(())
-            if busy := sorted({task.upid.type for task in tasks if task.upid.type not in CONSOLE_TASKS}):
+            if busy := sorted(set(node.busy_with.or_else(()))):
                 yield SITE_TASKS_RUNNING.finding(
                     node.name, f"tasks are still running on {node.name}: {', '.join(busy)}"
                 )
@@ -217,7 +215,7 @@ class ShutdownCluster(Procedure[Premise]):
         return Details(guests=(*rows, *autostart.plan_rows(cluster)))
 
     def premise(self, cluster: Cluster) -> Premise:
-        boots = {node.name: node.machine.value.boot_id for node in cluster.responding_nodes if node.machine.or_none}
+        boots = {name: machine.boot_id for name, machine in cluster.machines.items()}
         unknown = next((node.name for node in cluster.responding_nodes if node.name not in boots), "")
         if unknown or not boots:
             raise Refused(f"the boot ID could not be read on {unknown or 'any node'}")
@@ -249,7 +247,7 @@ class ShutdownCluster(Procedure[Premise]):
 
     def _local_node(self, cluster: Cluster) -> str:
         """Return the node that pvefleet runs on, or an empty string."""
-        hosts = {node.machine.value.hostname: node.name for node in cluster.responding_nodes if node.machine.or_none}
+        hosts = {machine.hostname: name for name, machine in cluster.machines.items()}
         return hosts.get(self.here, "")
 
     @property

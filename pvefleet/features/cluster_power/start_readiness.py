@@ -37,12 +37,11 @@ def _are_storages_active(cluster: Cluster, *, vmids: set[int], provided: set[str
     inventory = cluster.guest_inventory
     if not inventory.known:
         return unmet("the guest list could not be read")
-    storages = {node.name: node[STORAGES].storages.or_none for node in cluster.responding_nodes}
     for guest in (guest for guest in inventory.guests if guest.vmid in vmids):
-        needs, found = needs_of(cluster, guest), storages.get(guest.node)
+        needs, found = needs_of(cluster, guest), cluster.node(guest.node).free_space.or_none
         if isinstance(needs, Doubt) or found is None:
             return unmet(f"the storages of guest {guest.vmid} on {guest.node} could not be read")
-        if missing := needs.storages - provided - {storage.name for storage in found if storage.status == "active"}:
+        if missing := needs.storages - provided - found.keys():
             return unmet(f"storage {min(missing)} is not active on {guest.node}")
     return MET
 

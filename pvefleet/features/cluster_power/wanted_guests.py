@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 
 from pvefleet.facts.guests.owed_starts import OwedStart
 from pvefleet.facts.runs.last_shutdown import StartState
-from pvefleet.features.cluster_power import autostart
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
 from pvefleet.features.guests import owed, start_checks
 from pvefleet.features.guests.backup.other_site import site_held_for
@@ -33,7 +32,7 @@ class LeftOut:
 def wanted_guests(cluster: Cluster, ran: Sequence[ClusterGuest] | None) -> tuple[ClusterGuest, ...]:
     """Return the guests that *ran* before or, if that is unknown, have ``onboot: 1``; and those still owed a start."""
     if ran is None:
-        ran = [_cluster_guest(guest) for guest in cluster.guests if autostart.starts_with_node(guest)]
+        ran = [_cluster_guest(guest) for guest in cluster.guests if guest.starts_at_boot.is_yes]
     wanted = {guest.vmid: guest for guest in ran if not site_held_for(cluster, guest.vmid)}
     guests = cluster.guests_by_vmid
     for vmid, debt in owed.owed_guests(cluster).or_else({}).items():

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from pvefleet.facts.guests.machine_states import FROZEN, MACHINE_STATES, RUNNING
-from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
+from pvefleet.facts.guests.tasks import GuestTask
 from pvefleet.features.guest_power.premise import PowerGuest
 from pvefleet.features.guest_power.sources.instances import GUEST_INSTANCES
 from pvefleet.features.guests.real_state import machine_state
@@ -17,7 +17,7 @@ from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.state import is_natively_disarmed
 from pvefleet.model.membership import in_no_cluster
-from pvefleet.model.nodes.releases import OVERRULE_SHUTDOWN_SINCE, pve_release
+from pvefleet.model.nodes.releases import OVERRULE_SHUTDOWN_SINCE, release_of
 from pvefleet.model.runs import detached_tasks
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
 
@@ -25,16 +25,9 @@ QEMU_READS = frozenset({MACHINE_STATES})
 _START_TASKS = ("qmstart", "vzstart")
 
 
-def was_read(cluster: Cluster, name: str) -> bool:
-    """Return whether it is known which guests a node is running."""
-    node = cluster.responding_node(name)
-    return bool(node and node.guest_processes.or_none)
-
-
 def can_overrule_shutdown(cluster: Cluster, name: str) -> bool:
     """Return whether ``qm stop`` and ``pct stop`` on the node have ``--overrule-shutdown``. Assume so if unknown."""
-    node = cluster.responding_node(name)
-    return node is None or not () < pve_release(node) < OVERRULE_SHUTDOWN_SINCE
+    return not () < release_of(cluster, name) < OVERRULE_SHUTDOWN_SINCE
 
 
 def qemu_state(cluster: Cluster, guest: PowerGuest) -> str:
@@ -45,9 +38,7 @@ def qemu_state(cluster: Cluster, guest: PowerGuest) -> str:
 
 def instance_of(cluster: Cluster, guest: PowerGuest) -> str | None:
     """Return the identifier of the guest's process: empty if it has none, None if that is unknown."""
-    node = cluster.responding_node(guest.node)
-    seen = node.get(GUEST_INSTANCES) if node else None
-    return None if seen is None or not seen.is_read else seen.value.get(guest.vmid, "")
+    return cluster.node(guest.node)[GUEST_INSTANCES].map(lambda instances: instances.get(guest.vmid, "")).or_none
 
 
 def managed_state(cluster: Cluster, guest: PowerGuest) -> str | None:
@@ -79,8 +70,8 @@ def last_task(cluster: Cluster, guest: PowerGuest) -> GuestTask | None:
 
 @cached_per_facts
 def _last_tasks(cluster: Cluster) -> Mapping[tuple[str, int | None], GuestTask]:
-    listings = ((node.name, seen.or_none) for node in cluster.responding_nodes if (seen := node.get(GUEST_TASKS)))
-    return {(name, task.vmid): task for name, listing in listings if listing for task in listing.tasks}
+    listings = cluster.answers(lambda node: node.recent_guest_tasks)
+    return {(name, task.vmid): task for name, listing in listings.items() for task in listing.tasks}
 
 
 def can_start_guests(cluster: Cluster, *, node: str) -> Verdict:
@@ -132,7 +123,7 @@ def task_had_effect(cluster: Cluster, *, guest: PowerGuest, task: str, effect: C
     if not (ended.met or ended.final):
         return ended
     result, native = effect(cluster), last_task(cluster, guest)
-    if result.met or not was_read(cluster, guest.node):
+    if result.met or not cluster.node(guest.node).guest_processes.is_read:
         return result
     if native and native.ended_at is None:
         return unmet(f"task {native.type} is running on {guest.node}")

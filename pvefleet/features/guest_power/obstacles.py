@@ -138,9 +138,8 @@ def offline_nodes(cluster: Cluster) -> tuple[str, ...]:
     """Return the configured nodes that are not members of the main partition and whose guests could not be read."""
     members = cluster.membership
     main = members.main.members if members.main else frozenset[int]()
-    return tuple(
-        peer.name for peer in members.peers if peer.nodeid not in main and not checks.was_read(cluster, peer.name)
-    )
+    read = cluster.answers(lambda node: node.guest_processes)
+    return tuple(peer.name for peer in members.peers if peer.nodeid not in main and peer.name not in read)
 
 
 def last_seen_on_offline_node(cluster: Cluster, guests: Iterable[Guest]) -> bool:
@@ -160,7 +159,7 @@ class _Judge:
         self._ha = cluster.ha
         self._strays = dict(cluster.guest_inventory.running_unowned)
         names = map(members.name_of, sorted(members.main.members)) if members.main else ()
-        self._unread_members = [name for name in names if not checks.was_read(cluster, name)]
+        self._unread_members = [name for name in names if not cluster.node(name).guest_processes.is_read]
         self._last_seen = {name: last_seen_guests(cluster, name) for name in offline_nodes(cluster)}
 
     def describe(self, guest: Guest) -> PowerGuest:

@@ -25,11 +25,10 @@ from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.base import BASE
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import HOST_RESOURCES
-from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.facts.observation import ProblemKind, Seen, polled
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.section import Reads
@@ -383,9 +382,10 @@ def timeout_findings(cluster: Cluster, guests: Sequence[Guest], action: Action) 
 
 def _required_sources(node: ClusterNode, guests: Sequence[Guest], action: Action) -> Iterator[Seen[Any] | None]:
     yield from (node.guest_processes, node.pmxcfs, node.get(GUEST_INSTANCES))
-    yield node[GUEST_CONFIGS].files if node.has(GUEST_CONFIGS) and any(guest.conf is None for guest in guests) else None
+    if any(guest.conf is None for guest in guests):
+        yield from polled(node.config_files)
     yield None if action.powers_off else node.pending_imports
     if not action.powers_off or any(guest.ha_managed.is_yes for guest in guests):
         yield node.quorum
     if any(guest.type == "qemu" and guest.state is GuestState.RUNNING for guest in guests):
-        yield node.get(MACHINE_STATES)
+        yield from polled(node.guest_states)

@@ -10,7 +10,6 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from parsers.task_index import Task
-from pvefleet.core.fingerprint import is_in_another_cluster, read_fingerprint
 from pvefleet.core.formatting import listed, span
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.agent.black_box import RunningGuests
@@ -95,7 +94,7 @@ def choose_guests(cluster: Cluster, selector: str, on: Sequence[str]) -> Choice:
     # Later rows win, so each guest gets the newest record that lists it.
     rows = sorted((at, vmid, name) for name, boot in recent.items() for vmid, at in boot.seen.items())
     sightings = {vmid: recent[name] for _, vmid, name in rows}
-    now = max((node.machine.value.clock for node in cluster.responding_nodes if node.machine.or_none), default=0.0)
+    now = max((machine.clock for machine in cluster.machines.values()), default=0.0)
     for guest in select_guests(cluster, selector or ALL_GUESTS, on).guests:
         if guest.state is GuestState.RUNNING:
             continue
@@ -142,7 +141,7 @@ def _outcome(cluster: Cluster, guest: Guest, owner: _Boot, witness: _Boot) -> Sk
     """Return whether to start the guest, or why not although it was running. *witness* has the record to go by."""
     record, seen_at = witness.record, witness.seen.get(guest.vmid)
     # A guest whose configuration is unreadable is passed on, so that the plan reports it.
-    expected = seen_at is not None if record else guest.conf is None or guest.conf.get("onboot") == "1"
+    expected = seen_at is not None if record else not guest.starts_at_boot.is_no
     if requested := checks.managed_state(cluster, PowerGuest(guest.vmid, guest.type, guest.node)):
         return requested == STARTED or (expected and Skipped.STOPPED)
     last_tasks = [(task, boot) for boot in (witness, owner) if (task := boot.last_tasks.get(str(guest.vmid)))]
@@ -169,7 +168,7 @@ class _Boot:
     def __init__(self, cluster: Cluster, node: ClusterNode) -> None:
         machine = node.machine.or_none
         self._facts, self._node = cluster, node
-        self._history = node[TASK_HISTORY].or_none if node.responded else None
+        self._history = node.task_history.or_none
         tasks = self._history.tasks if self._history else ()
         self.name = node.name
         self.booted = machine.clock - machine.uptime if machine else float("inf")
@@ -183,7 +182,7 @@ class _Boot:
         """Return why it is unknown what happened after *since*. The plan reports an unreachable node instead."""
         if not self._node.responded:
             return ""
-        unread = [holder.name for holder in self._facts.responding_nodes if not holder[BOOT_RECORDS].is_read]
+        unread = [holder.name for holder in self._facts.responding_nodes if not holder.black_box.is_read]
         if unread and self.record is None:
             return f"the black box on {listed(unread)} could not be read"
         if not self._node.machine.is_read:
@@ -222,15 +221,11 @@ def _record_before_boot(cluster: Cluster, node: ClusterNode) -> RunningGuests | 
     """Return the newest record of *node* from before its current boot, or its last one if it is unreachable."""
     machine = node.machine.or_none
     records: list[RunningGuests | None] = []
-    for holder in cluster.responding_nodes:
-        for summary in holder[BOOT_RECORDS].or_else(()):
-            is_foreign = is_in_another_cluster(read_fingerprint(summary.fingerprint), cluster.fingerprint)
-            if summary.node != node.pve_name or is_foreign:
-                continue
-            is_current_boot = machine is not None and (
-                summary.boot_id == machine.boot_id if summary.boot_id else summary.at >= machine.clock - machine.uptime
-            )
-            records.append(summary.before_boot if is_current_boot else summary.running)
+    for _, summary in cluster.black_box_summaries(node):
+        is_current_boot = machine is not None and (
+            summary.boot_id == machine.boot_id if summary.boot_id else summary.at >= machine.clock - machine.uptime
+        )
+        records.append(summary.before_boot if is_current_boot else summary.running)
     return max(filter(None, records), key=lambda record: record.at, default=None)
 
 

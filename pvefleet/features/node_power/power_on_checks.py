@@ -228,9 +228,7 @@ def last_lrm_update(cluster: Cluster, pve_name: str) -> int | None:
 
     Its LRM writes every few seconds, even without HA resources, but only while the node is a quorate member.
     """
-    agents = [
-        dict(node[HA].files.value.lrms).get(pve_name) for node in cluster.responding_nodes if node[HA].files.or_none
-    ]
+    agents = [dict(files.lrms).get(pve_name) for files in cluster.answers(lambda node: node.ha_files).values()]
     return max((status.value.timestamp for status in agents if status and status.or_none), default=None)
 
 

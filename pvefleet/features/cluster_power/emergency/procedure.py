@@ -61,7 +61,6 @@ from pvefleet.model import cluster_health
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.inventory import CONSOLE_TASKS
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.releases import lacks_disarm_command
 from pvefleet.model.nodes.standing import without_unjoined_nodes
@@ -125,8 +124,7 @@ class EmergencyShutdown(Procedure[Premise]):
         return Confirmation(premise.cluster if premise else "")
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        leases = [lease for node in cluster.responding_nodes if (lease := node[RUNS].or_none)]
-        for lease in {lease.run: lease for lease in leases if lease.procedure != self.name}.values():
+        for lease in {lease.run: lease for lease in cluster.leases.values() if lease.procedure != self.name}.values():
             command = f" ({lease.procedure})" if lease.procedure else ""
             yield EMERGENCY_OVERRIDES_RUN.finding(lease.run, f"run {lease.run}{command} of {lease.owner} is overridden")
         for node in cluster.nodes:
@@ -138,8 +136,7 @@ class EmergencyShutdown(Procedure[Premise]):
                 reason = "it has no quorum" if node.pmxcfs.or_none else "its /etc/pve does not respond"
                 message = f"the watchdog resets {node.name} within {WATCHDOG_SECONDS} s, because {reason}"
                 yield EMERGENCY_WATCHDOG_RESET.finding(node.name, message)
-            tasks = node[GUEST_MARKS].tasks.or_else(())
-            if busy := sorted({task.upid.type for task in tasks if task.upid.type not in CONSOLE_TASKS}):
+            if busy := sorted(set(node.busy_with.or_else(()))):
                 yield EMERGENCY_INTERRUPTS_TASKS.finding(
                     node.name, f"tasks on {node.name} are interrupted: {listed(busy)}"
                 )
@@ -147,7 +144,7 @@ class EmergencyShutdown(Procedure[Premise]):
             yield from shutdown_marker.auto_start_findings(cluster)
 
     def premise(self, cluster: Cluster) -> Premise:
-        boots = {node.name: node.machine.value.boot_id for node in cluster.responding_nodes if node.machine.or_none}
+        boots = {name: machine.boot_id for name, machine in cluster.machines.items()}
         if not cluster.responding_nodes:
             raise Refused("no node is reachable")
         versions = [node.version.value.version for node in cluster.responding_nodes if node.version.or_none]
@@ -160,13 +157,12 @@ class EmergencyShutdown(Procedure[Premise]):
             boots=boots,
             authkey=cluster.fingerprint.authkey,
             supports_disarm=not any(map(lacks_disarm_command, versions)),
-            ceph_nodes=tuple(name for name in boots if _runs_ceph(cluster, name)),
+            ceph_nodes=tuple(name for name in boots if ceph_health.runs_ceph_daemons(cluster, name)),
             providers=_running_providers(cluster),
         )
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
-        processes = [node.guest_processes.or_none for node in cluster.responding_nodes if node.has(GUESTS)]
-        vmids = sorted(vmid for found in processes if found for vmid in found.running)
+        vmids = sorted(cluster.running_vmids)
         others = [name for name in premise.hostnames if name not in premise.boots]
         also = f"; also {listed(others)}, if another node can connect" if others else ""
         reset = [node.name for node in cluster.responding_nodes if _will_be_reset(node)]
@@ -287,7 +283,7 @@ def _running_guests(cluster: Cluster, providers: Sequence[ClusterGuest]) -> list
     guests = []
     for node in cluster.responding_nodes:
         processes = node.guest_processes.or_none
-        for guest in node[GUEST_MARKS].guests.or_else(()):
+        for guest in node.marked_guests.or_else(()):
             if processes and guest.vmid in processes.running:
                 startup = startup_of(guest.conf)
                 record = GuestRecord(guest.vmid, guest.type, order=startup.order, down=startup.down)
@@ -312,11 +308,6 @@ def _off_title(node: str, premise: Premise) -> str:
     if node in premise.ceph_nodes:
         return f"set noout, and power off {node} when all guests of the cluster have stopped"
     return f"power off {node}"
-
-
-def _runs_ceph(cluster: Cluster, name: str) -> bool:
-    node = cluster.node(name)
-    return bool(node[CEPH].daemons.or_none) and ceph_health.runs_ceph_daemons(cluster, name)
 
 
 def _will_be_reset(node: ClusterNode) -> bool:
