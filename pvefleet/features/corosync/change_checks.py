@@ -9,7 +9,6 @@ from pvefleet.core.findings.changes import OTHER_ROLLBACK_PENDING
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.findings.totem import RELOAD_ACROSS_VERSIONS
 from pvefleet.core.versions import node_with_oldest_version, version_numbers
-from pvefleet.facts.host.health import HEALTH
 from pvefleet.features.corosync.sources.fallback import FALLBACK, FallbackFacts
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
@@ -36,14 +35,6 @@ def leftover_findings(cluster: Cluster) -> Iterator[Finding]:
             )
             message = f"{name} has a pending automatic rollback of corosync.conf version {state.version}: {when}"
             yield OTHER_ROLLBACK_PENDING.finding(name, message)
-
-
-def corosync_versions(cluster: Cluster) -> dict[str, str]:
-    """Return the corosync version of each node on which it could be read. The facts must include HEALTH."""
-    by_node = {
-        node.name: node[HEALTH].corosync_version.or_none for node in cluster.responding_nodes if node.has(HEALTH)
-    }
-    return {name: version for name, version in by_node.items() if version}
 
 
 def needs_second_reload(by_node: Mapping[str, str]) -> bool:

@@ -19,7 +19,6 @@ from pvefleet.core.findings.totem import (
     SAME_VERSION_OTHER_CONTENT,
 )
 from pvefleet.core.report import LinkAddress
-from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.features.corosync.conf_edit import interface_of, syntax_findings
 from pvefleet.features.corosync.drift import drift_rows, flatten_conf
@@ -212,7 +211,7 @@ def _content_findings(cluster: Cluster) -> Iterator[Finding]:
         if len(contents) > 1:
             evidence = [f"{digest[:12]}…: {', '.join(files)}" for digest, files in contents.items()]
             message = f"{len(contents)} different corosync.conf files have the same config_version {version}"
-            yield SAME_VERSION_OTHER_CONTENT.finding(cluster.name or cluster.here or "cluster", message, evidence)
+            yield SAME_VERSION_OTHER_CONTENT.finding(cluster.subject, message, evidence)
 
 
 def _rejected_reload_findings(cluster: Cluster) -> Iterator[Finding]:
@@ -276,7 +275,7 @@ def _display_value(value: str | None) -> str:
 def _timer_findings(cluster: Cluster, conf: CorosyncConf) -> Iterator[Finding]:
     subject = cluster.name or conf.cluster_name
     yield from syntax_findings(conf, subject)
-    used = cluster.has(HA) and cluster.ha.has_resources
+    used = cluster.ha.has_resources
     yield from timer_or_syntax_findings(conf, subject, len(conf.nodes), used, one_more=False)
 
 

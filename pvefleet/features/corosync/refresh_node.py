@@ -65,7 +65,7 @@ def reference_conf(cluster: Cluster, *, node: str) -> ConfFile | None:
     by_digest: dict[str, ConfFile] = {}
     for peer in cluster.responding_nodes:
         record, local, cmap = peer.conf_cluster_file.or_none, peer.conf_running_file.or_none, peer.cmap.or_none
-        if peer.name == node or not peer.quorum.is_read or not peer.quorum.value.quorate:
+        if peer.name == node or not peer.is_known_quorate:
             continue
         if record is None or local is None or cmap is None or record.digest != local.digest:
             return None
@@ -176,9 +176,7 @@ class RefreshNode(Procedure[RefreshPremise]):
             yield NODE_WAS_REMOVED.finding(node, f"the cluster's corosync.conf does not list {node}")
             return
         yield from rejoin_refusals(cluster, node)
-        keys = {
-            peer.name: peer[HEALTH].authkey.value for peer in cluster.responding_nodes if peer[HEALTH].authkey.or_none
-        }
+        keys = cluster.authkeys
         peer_keys = {name: key for name, key in keys.items() if name != node}
         if keys.get(node) not in peer_keys.values():
             evidence = [f"{name} {key[:12]}…" for name, key in keys.items()]

@@ -58,7 +58,7 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the problems that corosync does not check for, and the settings that need a restart."""
         yield from change_checks.leftover_findings(cluster)
-        yield from change_checks.version_findings(cluster.name or "cluster", change_checks.corosync_versions(cluster))
+        yield from change_checks.version_findings(cluster.name or "cluster", cluster.corosync_versions)
         plan = self._plan(cluster)
         if plan is not None:
             yield from plan.findings
@@ -109,7 +109,7 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
             len(members.peers),
             cluster.ha.has_resources,
             version=next_version(writing.versions_seen(cluster)),
-            links_late=change_checks.needs_second_reload(change_checks.corosync_versions(cluster)),
+            links_late=change_checks.needs_second_reload(cluster.corosync_versions),
         )
 
 

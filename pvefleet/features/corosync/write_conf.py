@@ -33,6 +33,7 @@ from pvefleet.features.ha import disarm_steps
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum import votes
+from pvefleet.model.quorum.config_consistency import running_config_version
 from pvefleet.model.quorum.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
 from pvefleet.model.quorum.totem import ConfEdit, Timers
 from pvefleet.model.verdict import MET, Check, Verdict, unmet
@@ -101,7 +102,7 @@ def versions_seen(cluster: Cluster) -> tuple[int, ...]:
         for copy in (node.conf_running_file.or_none, node.conf_cluster_file.or_none):
             if copy is not None:
                 versions.append(copy.conf.config_version)
-        running = node.cmap.value.int("totem.config_version") if node.cmap.or_none else None
+        running = running_config_version(node)
         if running is not None:
             versions.append(running)
     return tuple(versions)
@@ -385,7 +386,7 @@ def reload_command(node: str) -> Command:
 
 def _reload_was_missed(cluster: Cluster, *, version: int) -> Verdict:
     """Check that a node is seen to run a configuration older than *version*."""
-    running = (node.cmap.value.int("totem.config_version") for node in cluster.responding_nodes if node.cmap.or_none)
+    running = map(running_config_version, cluster.responding_nodes)
     missed = any(running_version is not None and running_version < version for running_version in running)
     return MET if missed else unmet(f"no node reports a corosync config version older than {version}")
 
