@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
@@ -38,8 +38,6 @@ from pvefleet.core.findings.replication import (
 from pvefleet.core.formatting import count, span
 from pvefleet.core.native_errors import without_long_lists
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.features.guests.replicas.lost_disks import datasets_of_guest, lost_disk_findings, without_disks
 from pvefleet.features.replication.report import JobRow, JobState, NextRun
 from pvefleet.features.replication.rows import try_parse_schedule, why_job_cannot_run
@@ -98,12 +96,13 @@ _KEEP_DISABLED = (
 
 def file_findings(cluster: Cluster, members: Membership, view: ReplicationView) -> Iterator[Finding]:
     """Yield a finding if replication.cfg could not be read, or if its copies differ within a partition."""
-    readings = [(node.name, node.replication_jobs) for node in cluster.responding_nodes if node.has(REPLICATION)]
+    readings = [
+        (node.name, node.replication_jobs) for node in cluster.responding_nodes if node.replication_jobs.was_polled
+    ]
     if readings and view.file is None:
         evidence = [f"{name}: {jobs.problem.message}" for name, jobs in readings if jobs.problem]
-        subject = cluster.name or cluster.here or "cluster"
         yield JOBS_UNKNOWN.finding(
-            subject, "replication.cfg could not be read on any node", evidence, node=readings[0][0]
+            cluster.subject, "replication.cfg could not be read on any node", evidence, node=readings[0][0]
         )
     for partition in members.partitions:
         digests: dict[str, dict[str, str]] = defaultdict(dict)
@@ -121,24 +120,7 @@ def file_findings(cluster: Cluster, members: Membership, view: ReplicationView) 
 def source_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the replication sources that could not be read, unless a pmxcfs finding already explains that."""
     for node in cluster.responding_nodes:
-        replication = node.get(REPLICATION)
-        if replication is None:
-            continue
-        sources: list[Seen[Any]] = [
-            replication.jobs,
-            replication.states,
-            replication.zone,
-            replication.running,
-            replication.logs,
-            replication.storages,
-        ]
-        # A node without ZFS has no replicas, and older recordings lack these sources.
-        sources += [
-            reading
-            for reading in (replication.held, replication.disks)
-            if reading.kind not in (ProblemKind.ABSENT, ProblemKind.NOT_READ)
-        ]
-        yield from unread_source_findings(node, sources)
+        yield from unread_source_findings(node, node.replication_readings)
 
 
 def configuration_findings(view: ReplicationView) -> Iterator[Finding]:

@@ -20,9 +20,7 @@ from pvefleet.core.findings.replication import (
     REPLICATION_STATE_UNKNOWN,
     REPLICATION_TARGET_OFFLINE,
 )
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.observation import ProblemKind, polled
 from pvefleet.features.guests.backup.hold_findings import held_guest_findings
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.replicas.coverage import coverage_findings
@@ -74,9 +72,7 @@ def replication_findings(
     view = cluster.replication
     findings = _findings(cluster, members, view, job_rows(view), rpo_seconds)
     explained = set(_CONSEQUENCES)
-    if all(
-        node.replication_jobs.kind is ProblemKind.SKIPPED for node in cluster.responding_nodes if node.has(REPLICATION)
-    ):
+    if all(seen.kind is ProblemKind.SKIPPED for node in cluster.nodes for seen in polled(node.replication_jobs)):
         explained.add(JOBS_UNKNOWN)
     held = _advice_for_held_jobs(cluster)
     return tuple(
@@ -156,7 +152,7 @@ def _findings(
     rpo_seconds: float | None,
     vmids: Collection[int] | None = None,
 ) -> tuple[Finding, ...]:
-    ha = cluster.ha if cluster.has(HA) else None
+    ha = cluster.ha if cluster.was_polled(lambda node: node.ha_files) else None
     power_on = tuple(power_on_findings(cluster))
     explained = _explained_by_nodes(cluster, view, power_on)
     unsalvaged = {
@@ -174,9 +170,7 @@ def _findings(
             *power_on,
             *unsalvaged.values(),
             *(finding for finding in about_jobs if (finding.code, finding.subject) not in explained),
-            *coverage_findings(
-                view, ha, allowed_nodes_by_sid(ha) if ha else {}, cluster.name or cluster.here or "cluster"
-            ),
+            *coverage_findings(view, ha, allowed_nodes_by_sid(ha) if ha else {}, cluster.subject),
         ]
     )
 
