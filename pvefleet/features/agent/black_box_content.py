@@ -76,11 +76,10 @@ def node_summaries(cluster: Cluster) -> Iterator[LastSeen]:
 
 
 def _replicas(node: ClusterNode) -> dict[int, list[LastReplica]] | None:
-    replication = node.get(REPLICATION)
-    if replication is None or not replication.jobs.is_read or replication.states.kind is ProblemKind.TIMED_OUT:
+    if not node.replication_jobs.is_read or node.replication_states.kind is ProblemKind.TIMED_OUT:
         return None
-    synced = {(state.guest, state.target): state.last_sync for state in replication.states.or_else(())}
+    synced = {(state.guest, state.target): state.last_sync for state in node.replication_states.or_else(())}
     replicas = defaultdict(list)
-    for job in replication.jobs.value.jobs:
+    for job in node.replication_jobs.value.jobs:
         replicas[job.guest].append(LastReplica(job.id, job.target, synced.get((job.guest, job.target), 0)))
     return replicas

@@ -78,13 +78,10 @@ def untested_order_findings(
 
     The facts must include the ACME and certificates sections.
     """
-    config, node_facts = (
-        acme_config(cluster, node),
-        cluster.find_node(node),
-    )
+    config = acme_config(cluster, node)
     if config is None or config.accounts.get(account) != PRODUCTION:
         return
-    current = node_facts[CERTIFICATES].file(CUSTOM_CERTIFICATE) if node_facts and node_facts.has(CERTIFICATES) else None
+    current = cluster.node(node)[CERTIFICATES].file(CUSTOM_CERTIFICATE)
     if current is None or _LETS_ENCRYPT_ISSUER not in current.issuer or not set(domains) <= set(current.names):
         message = (
             f"{node} has no successful ACME order for {', '.join(domains)} yet, "
@@ -99,8 +96,7 @@ def untested_order_findings(
 
 def acme_config(cluster: Cluster, node: str) -> AcmeFacts | None:
     """Return the ACME configuration of *node*, or None if it was not read."""
-    observation = next((node_facts.get(ACME) for node_facts in cluster.nodes if node_facts.name == node), None)
-    return observation.or_none if observation else None
+    return cluster.node(node)[ACME].or_none
 
 
 def has_account(cluster: Cluster, *, node: str, account: str, directory: str) -> Verdict:

@@ -153,7 +153,7 @@ def _ca_findings(cluster: Cluster) -> Iterator[Finding]:
         )
         if days <= _CA_WARNING_DAYS:
             message = f"the cluster CA certificate {_expiry_text(days)}"
-            yield CA_EXPIRES_SOON.finding(cluster.name or cluster.here or "cluster", message, [subject])
+            yield CA_EXPIRES_SOON.finding(cluster.subject, message, [subject])
 
 
 def warning_days(path: str) -> int:
@@ -247,7 +247,7 @@ def ca_can_sign(cluster: Cluster, *, node: str) -> Verdict:
     if certificates and certificates.keys and certificates.keys.problem:
         return unmet(f"{CA_KEY} could not be read on {node}")
     authority = certificates.file(CA_CERTIFICATE) if certificates else None
-    machine = next((node_facts.machine.or_none for node_facts in cluster.nodes if node_facts.name == node), None)
+    machine = cluster.machines.get(node)
     if authority is None or authority.expires_at is None or machine is None:
         return unmet(f"{CA_CERTIFICATE} could not be read on {node}")
     if authority.expires_at - machine.clock < _SIGNING_DAYS * _DAY:
@@ -295,4 +295,4 @@ def proxy_serves_certificate(cluster: Cluster, *, node: str) -> Verdict:
 
 
 def _certificates_of(cluster: Cluster, node: str) -> CertificateFacts | None:
-    return next((node_facts.get(CERTIFICATES) for node_facts in cluster.nodes if node_facts.name == node), None)
+    return cluster.node(node).get(CERTIFICATES)

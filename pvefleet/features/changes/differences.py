@@ -54,7 +54,7 @@ class Difference:
 
 def node_states(cluster: Cluster) -> dict[str, NodeChanges]:
     """Return the section of each node that supplied it."""
-    return {node.name: seen.value for node in cluster.nodes if (seen := node.get(CHANGES)) and seen.or_none}
+    return cluster.answers(lambda node: node[CHANGES])
 
 
 def cluster_changes(states: Mapping[str, NodeChanges]) -> list[Change]:

@@ -10,7 +10,7 @@ from pvefleet.core.findings.runs import RUN_IN_PROGRESS, RUN_UNFINISHED
 from pvefleet.core.formatting import span
 from pvefleet.engine.announcement import MAX_SILENCE, Announced, Announcement
 from pvefleet.engine.journal import TAKEN
-from pvefleet.facts.runs.held_run import RUNS, HeldRun
+from pvefleet.facts.runs.held_run import HeldRun
 from pvefleet.features.agent.alerts.causes import Located
 from pvefleet.model.cluster import Cluster
 
@@ -79,5 +79,4 @@ def _is_alive(cluster: Cluster, copy: AnnouncementCopy) -> bool:
 
 
 def _leases(cluster: Cluster, run: str) -> list[HeldRun]:
-    held = (node[RUNS].or_none for node in cluster.responding_nodes if node.has(RUNS))
-    return [lease for lease in held if lease is not None and lease.run == run]
+    return [lease for lease in cluster.leases.values() if lease.run == run]

@@ -12,7 +12,6 @@ from pvefleet.core.findings.quorum import CLUSTER_PARTITIONED, QUORUM_LOST
 from pvefleet.core.findings.storage import GUESTS_ON_HUNG_STORAGE, STORAGE_MAY_HANG, STORAGE_NOT_ONLINE
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.facts.observation import ProblemKind, observations_at, observations_in
-from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.features.agent.alerts.causes import Located
 from pvefleet.features.agent.alerts.data_observation import DataObservation, observe_data
 from pvefleet.features.agent.alerts.run_silence import AnnouncementCopy, expected_now, is_expected, with_run_liveness
@@ -93,12 +92,11 @@ def take_snapshot(
     locate = _Locator(cluster)
     checked = with_run_liveness(cluster, report.findings, announcements)
     open_ = [locate(finding) for finding in checked if finding.severity is not Severity.INFO]
-    has_open_run = any(node[RUNS].or_none for node in cluster.responding_nodes)
-    open_ += map(locate, (*raised, *stopped_runbook_findings(runbooks, has_open_run=has_open_run)))
+    open_ += map(locate, (*raised, *stopped_runbook_findings(runbooks, has_open_run=bool(cluster.leases))))
     waived = [locate(waived.finding) for waived in report.waived]
     expected = tuple(expected_now(cluster, announcements))
     unexpected = {located.key for located in open_ if not is_expected(located, expected)}
-    machines = [node.machine.value for node in cluster.responding_nodes if node.machine.or_none]
+    machines = list(cluster.machines.values())
     quorate = any(part.quorate for part in cluster.membership.partitions)
     return Snapshot(
         cluster=report.cluster,
@@ -112,7 +110,7 @@ def take_snapshot(
         gaps=_gaps(cluster),
         is_quorate=quorate,
         is_booting=not quorate and any(node.name == observer and _has_just_booted(node) for node in cluster.nodes),
-        has_open_run=has_open_run,
+        has_open_run=bool(cluster.leases),
         data=observe_data(cluster, (located.finding for located in (*open_, *waived)), runs),
     )
 
