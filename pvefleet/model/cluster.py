@@ -22,7 +22,6 @@ from pvefleet.facts.host.machine import Machine
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.pve.ha import HA, HA_RECOVERIES, HaFailover
 from pvefleet.facts.runs.held_run import HeldRun
-from pvefleet.facts.section import ParsedSection
 from pvefleet.model import membership as members
 from pvefleet.model.authority import nodes_by_authority
 from pvefleet.model.guests import ownership
@@ -68,10 +67,6 @@ class Cluster(ClusterFacts):
     def polled_at(self) -> int:
         """The time of the poll by the local clock, in seconds since the epoch."""
         return int(datetime.fromisoformat(self.taken_at).timestamp())
-
-    def has(self, section: ParsedSection[Any]) -> bool:
-        """Check that *section* was requested, and that at least one node has responded."""
-        return any(node.has(section) for node in self.nodes)
 
     def was_polled(self, question: Callable[[ClusterNode], Seen[Any]]) -> bool:
         """Check that the command has put *question* to the nodes, and that at least one node has responded."""
