@@ -238,7 +238,6 @@ class _Steps(Procedure[_Premise]):
         return ActionStep(
             id=f"step/{number}",
             title=f"step {number}",
-            reads=frozenset(),
             gate=(),
             act=(Command(names[number % len(names)], ("true",), 5.0),),
             done=(has_acted,),

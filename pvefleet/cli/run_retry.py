@@ -15,6 +15,7 @@ from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import run_report, runs
+from pvefleet.engine.demands import poll_for
 from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.lanes import Lane, steps_of
@@ -57,8 +58,10 @@ def retry_run(
     with_goal = (step for step in steps_of(lanes) if not isinstance(step, DecisionStep))
     unfinished = [step for step in with_goal if step.id not in progress.ended]
     to_check = [step for step in unfinished if step.id in progress.acted or isinstance(step, VerificationStep)]
-    cluster = run_context_for(fleet, procedure=procedure).observe(
-        procedure.reads.union(*(step.reads for step in to_check))
+    cluster = poll_for(
+        run_context_for(fleet, procedure=procedure).observe,
+        [check for step in to_check for check in step.goal],
+        procedure.reads,
     )
     for step in to_check:
         verdict = first_unmet(step.goal, cluster)

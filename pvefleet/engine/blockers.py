@@ -9,6 +9,7 @@ from dataclasses import replace
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.codec import decode
+from pvefleet.engine.demands import poll_for
 from pvefleet.engine.journal import AWAITED, Entry, last_epoch
 from pvefleet.engine.reports.runs import CLOSED, RunReport, RunState
 from pvefleet.engine.state_machine import Stopped
@@ -40,7 +41,7 @@ def with_blocker_advice(report: RunReport, stops: Iterable[Stopped], observe: Ca
     if blocker is None:
         return report
     resume, abort = TaskCall("run.resume", report.id), TaskCall("run.clean --run", report.id)
-    fix = blocker.find_fix(observe(blocker.reads)) if blocker.find_fix else ()
+    fix = blocker.find_fix(poll_for(observe, [blocker.find_fix])) if blocker.find_fix else ()
     if not fix or fix[-1].condition:
         if report.state is RunState.PARTLY:
             fix = (*fix, pvefleet_step("the plan no longer matches the cluster; plan the change again", resume))

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.engine.lanes import Lane
-from pvefleet.engine.object_states import ObjectState, Observation, is_same, observe_objects, sections_to_add, state_of
+from pvefleet.engine.object_states import ObjectState, Observation, is_same, observe_objects, state_of
 from pvefleet.engine.steps import ActionStep, Step, commands_of
 from pvefleet.engine.targets import Access, Target
 from pvefleet.model.cluster import Cluster
@@ -80,20 +80,13 @@ def with_identity_gates(lanes: Iterable[Lane], expected: ExpectedObjects, *, rev
 
 
 def _guarded(step: Step, expected: ExpectedObjects, reverts: bool) -> Step:
-    if not isinstance(step, ActionStep):
-        return step
-    if any(target.access is Access.CREATES for target in step.targets):
-        step = replace(step, reads=step.reads | sections_to_add(step, step.reads))
-    if not checked_targets(step):
+    if not (isinstance(step, ActionStep) and checked_targets(step)):
         return step
     readable = partial(targets_were_read, step=step, expected=expected)
     planned = partial(targets_are_as_planned, step=step, expected=expected, must_exist=reverts)
-    gate_reads = step.gate_reads | sections_to_add(step, step.all_reads)
     if reverts:
-        return replace(
-            step, gate=(*step.gate, readable), data_checks=(planned, *step.data_checks), gate_reads=gate_reads
-        )
-    return replace(step, gate=(planned, *step.gate, readable), gate_reads=gate_reads)
+        return replace(step, gate=(*step.gate, readable), data_checks=(planned, *step.data_checks))
+    return replace(step, gate=(planned, *step.gate, readable))
 
 
 def targets_were_read(cluster: Cluster, *, step: Step, expected: ExpectedObjects) -> Verdict:

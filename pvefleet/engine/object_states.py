@@ -12,14 +12,14 @@ from pvefleet.core.node_runtime.allow_list.guests import check_guest_line
 from pvefleet.core.node_runtime.allow_list.lines import WITHHELD, placeholder, without_digits
 from pvefleet.engine.codec import decode, encode
 from pvefleet.engine.journal import OBJECTS, Entry
-from pvefleet.engine.steps import Step, commands_of
+from pvefleet.engine.steps import ActionStep, Step, commands_of
 from pvefleet.engine.targets import Access, Target
-from pvefleet.facts.base import BASE, QUORUM
+from pvefleet.facts.base import QUORUM
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
-from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
-from pvefleet.facts.runs.detached import TASKS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.section import Reads
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
@@ -111,16 +111,18 @@ def clocks_of(cluster: Cluster) -> dict[str, int]:
     return {node.name: int(node.machine.value.clock) for node in cluster.responding_nodes if node.machine.or_none}
 
 
-def sections_to_add(step: Step, reads: Reads) -> Reads:
-    """Return the cheapest sections that a poll of *reads* lacks to identify the targets of *step*."""
-    added: Reads = frozenset()
-    if any(not target.job for target in step.targets) and reads.isdisjoint({GUEST_MARKS, GUEST_CONFIGS}):
+def sections_to_identify(step: Step, reads: Reads, *, before_action: bool) -> Reads:
+    """Return the cheapest sections that a poll of *reads* lacks to identify the targets of *step*.
+
+    After the action, only the objects that the step creates are of interest.
+    """
+    if not isinstance(step, ActionStep):
+        return Reads()
+    targets = [target for target in step.targets if before_action or target.access is Access.CREATES]
+    added: Reads = frozenset({REPLICATION_CONFIG} if any(target.job for target in targets) else ())
+    if any(not target.job for target in targets) and reads.isdisjoint({GUEST_MARKS, GUEST_CONFIGS}):
         # A queued command runs on the guest's own node, and is one of many.
-        added = frozenset({GUEST_MARKS if any(command.queued for command in commands_of(step)) else GUEST_CONFIGS})
-        # GUEST_MARKS and TASKS alone would make the poll omit BASE.
-        added |= {BASE} if GUEST_MARKS in added and reads <= {TASKS} else set()
-    if any(target.job for target in step.targets) and reads.isdisjoint({REPLICATION, REPLICATION_CONFIG}):
-        added |= {REPLICATION_CONFIG}
+        added |= {GUEST_MARKS if any(command.queued for command in step.act) else GUEST_CONFIGS}
     return added
 
 
@@ -169,6 +171,7 @@ def state_of(cluster: Cluster, step: Step, target: Target, *, content: bool = Fa
     return replace(state, content=dict(_guest_content(guest.conf)), running=runs_on_any_node(cluster, target.vmid))
 
 
+@if_polled()
 def runs_on_any_node(cluster: Cluster, vmid: int) -> bool:
     """Return whether any node is known to run the guest."""
     processes = (node.guest_processes.or_none for node in cluster.responding_nodes if node.has(GUESTS))
@@ -212,6 +215,7 @@ def _nodes_for(cluster: Cluster, step: Step) -> list[ClusterNode]:
 
 
 @cached_per_facts
+@if_polled()
 def _guests_by_node(cluster: Cluster) -> Mapping[str, Mapping[int, _Guest]]:
     """Return the guests that each node has read. A node whose read has failed is missing."""
     found = {}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from math import inf
 
+from pvefleet.engine.demands import missing_from
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.section import Reads
 from pvefleet.model.cluster import Cluster
@@ -43,7 +44,7 @@ class Poller:
         """
         now = self.context.time.monotonic()
         old = now - self._ended >= MAX_CACHE_AGE or now - self._began >= idle_seconds
-        return None if old or not reads <= self._reads else self._facts
+        return None if old or missing_from(self._reads, reads) else self._facts
 
     @property
     def latest(self) -> Cluster | None:

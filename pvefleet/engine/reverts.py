@@ -106,9 +106,7 @@ def _undo_steps(lane: Lane, past: History, intents: Mapping[str, str]) -> Iterat
         if step.id not in past.ended and step.id in intents and any(command.delayed for command in step.act):
             over = partial(_has_taken_effect, step=step, deadline=unix_time(intents[step.id]) + _DELAYED_EFFECT_SECONDS)
             title = f"wait for the interrupted step ({step.title})"
-            yield VerificationStep(
-                id=f"await/{step.id}", title=title, reads=step.reads, done=(over,), timeout=step.timeout
-            )
+            yield VerificationStep(id=f"await/{step.id}", title=title, done=(over,), timeout=step.timeout)
         if revert is not None:
             yield revert
 

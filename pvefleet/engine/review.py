@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.engine import manual_changes, reverts
+from pvefleet.engine.demands import poll_for
 from pvefleet.engine.identity_gates import ExpectedObjects, checked_targets
 from pvefleet.engine.journal import Entry, Header, step_history
 from pvefleet.engine.lanes import Lane, actions_of, steps_and_undo_steps, steps_of
@@ -80,15 +81,17 @@ class Review:
         return tuple(f"the finished step '{step.title}' is not repeated, although {why}" for step, why in self.lapsed)
 
 
-def reads_for(header: Header, entries: Sequence[Entry], lanes: Sequence[Lane], goal: RunState) -> Reads:
-    """Return the sections that :func:`review_run` needs."""
+def poll_for_review(
+    poll: Callable[[Reads], Cluster], reads: Reads, run: tuple[Header, Sequence[Entry], Sequence[Lane]], goal: RunState
+) -> Review:
+    """Return the review of a run from a poll that has everything that the review asks, and at least *reads*."""
+    header, entries, lanes = run
     to_run, _ = _attempt(lanes, entries, goal, now=header.started)
-    steps = [*steps_of(to_run), *_interrupted_creations(lanes, entries)]
-    targets = [target for step in steps for target in step.targets]
-    evidence = sections_for(targets) | manual_changes.READS if targets else Reads()
-    for_data_checks = (step.gate_reads for step in actions_in(steps) if step.data_checks)
-    for_decisions = (step.gate_reads for step in steps if isinstance(step, DecisionStep))
-    return evidence.union(*(step.reads for step in steps), *for_data_checks, *for_decisions)
+    targets = [target for _, target in targets_of([*steps_of(to_run), *_interrupted_creations(lanes, entries)])]
+    if targets:
+        reads |= sections_for(targets) | manual_changes.READS | {BASE}
+    review = partial(review_run, header, entries, lanes, goal=goal)
+    return review(poll_for(poll, [review], reads))
 
 
 def _attempt(
@@ -112,7 +115,7 @@ def _interrupted_creations(lanes: Sequence[Lane], entries: Sequence[Entry]) -> l
 def review_run(
     header: Header, entries: Sequence[Entry], lanes: Sequence[Lane], cluster: Cluster, goal: RunState
 ) -> Review:
-    """Return the review of the run with the original *lanes*. The facts must hold :func:`reads_for`."""
+    """Return the review of the run with the original *lanes*."""
     evidence = ManualChanges.of_run(header, entries, cluster)
     to_run, history = _attempt(lanes, entries, goal, now=cluster.taken_at)
     interrupted = _interrupted_creations(lanes, entries)
@@ -161,7 +164,7 @@ def effect_remains(cluster: Cluster, *, finished: ActionStep) -> Verdict:
 
 def _depending_on(step: ActionStep, finished: Sequence[ActionStep]) -> ActionStep:
     gate: tuple[Check, ...] = (*(partial(effect_remains, finished=earlier) for earlier in finished), *step.gate)
-    return replace(step, gate=gate, gate_reads=step.gate_reads.union({BASE}, *(earlier.reads for earlier in finished)))
+    return replace(step, gate=gate, base=BASE)
 
 
 @dataclass

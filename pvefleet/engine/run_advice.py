@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from pvefleet.core.advice import (
@@ -19,6 +20,7 @@ from pvefleet.core.advice import (
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import quorum_gains, unreplicated_data
+from pvefleet.engine.demands import poll_for
 from pvefleet.engine.journal import Entry, last_epoch
 from pvefleet.engine.lanes import Lane, actions_of, steps_and_undo_steps
 from pvefleet.engine.outcome import Outcome
@@ -29,7 +31,6 @@ from pvefleet.engine.state_machine import History, Phase
 from pvefleet.engine.steps import ActionStep, Step, actions_in
 from pvefleet.engine.unreplicated_data import DataGuard
 from pvefleet.facts.observation import Unread
-from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import first_unmet
@@ -52,7 +53,7 @@ def find_causes(failed: Sequence[Step], observe: Callable[[Reads], Cluster]) -> 
     diagnoses = [(step.id, step.diagnosis) for step in failed if step.diagnosis][:_MAX_DIAGNOSED]
     if not diagnoses:
         return {}
-    cluster = observe(Reads({TASKS}).union(*(diagnosis.reads for _, diagnosis in diagnoses)))
+    cluster = poll_for(observe, [diagnosis.find for _, diagnosis in diagnoses])
     return {step: cause for step, diagnosis in diagnoses if (cause := diagnosis.find(cluster))}
 
 
@@ -62,7 +63,7 @@ def find_leftovers(lanes: Sequence[Lane], past: History, observe: Callable[[Read
     unfinished = [step for step in steps if step.leftovers and step.id in past.in_progress]
     if not unfinished:
         return {}
-    cluster = observe(Reads().union(*(step.reads for step in unfinished)))
+    cluster = poll_for(observe, [partial(_leftovers_of, step) for step in unfinished])
     found = {step.id: _leftovers_of(step, cluster) for step in unfinished}
     return {step: repairs for step, repairs in found.items() if repairs}
 
@@ -83,7 +84,7 @@ def abort_if_hopeless(lanes: Sequence[Lane], outcome: Outcome[Any], entries: Seq
     steps = [step for step in actions_of(lanes) if step.id in outcome.stuck and step.id not in acted_now]
     if not (steps and outcome.is_open and outcome.observe and last_epoch(entries) > 1):
         return ()
-    cluster = outcome.observe(Reads().union(*(step.reads for step in steps)))
+    cluster = poll_for(outcome.observe, [check for step in steps for check in step.goal])
     for step in steps:
         settled = first_unmet(step.settled, cluster)
         if step.is_done(cluster) and settled.final and not settled.blocker:

@@ -8,10 +8,11 @@ from typing import Any
 
 from pvefleet.engine import detached
 from pvefleet.engine.commands import Command
+from pvefleet.engine.demands import Demand, Forecast
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.poll_pacing import MANY_LANES
 from pvefleet.engine.settling import Settling
-from pvefleet.engine.state_machine import AwaitGate, Effect, Observe, Settle, Stopped
+from pvefleet.engine.state_machine import Effect, Observe, Settle, Stopped
 from pvefleet.engine.steps import ActionStep, commands_of
 from pvefleet.facts.section import Reads
 
@@ -50,16 +51,21 @@ class RunningLane:
             return None
         return None if self.settling and self.settling.passing_since is not None else self.effect.step
 
-    def reads(self, now: float) -> Reads:
-        """Return the sections that the lane needs from the next poll."""
-        if isinstance(self.effect, Observe):
-            return self.effect.reads
-        step = self.effect.step  # type: ignore[union-attr]
-        reads = step.reads | self.settling.extra_reads(now) if self.settling else step.reads
-        if isinstance(self.effect, AwaitGate):
-            return reads | step.gate_reads
-        ahead = self.settling is not None and self.settling.may_end(now)
-        return reads | self.effect.next_reads if ahead else reads  # type: ignore[union-attr]
+    @property
+    def demand(self) -> Demand:
+        """What the lane asks of the next poll. Its effect must be one that polls."""
+        assert self.effect is not None
+        questions = self.effect.questions if isinstance(self.effect, Observe) else ()
+        return Demand(self.effect.step, before_action=not isinstance(self.effect, Settle), further=questions)
+
+    def expected_reads(self, forecast: Forecast, now: float) -> Reads:
+        """Return what to poll for the lane, including what its progress display and its next step can use."""
+        reads = forecast.expected(self.demand)
+        if self.settling is None:
+            return reads
+        if isinstance(self.effect, Settle) and self.effect.following and self.settling.may_end(now):
+            reads |= forecast.expected(Demand(self.effect.following, before_action=True))
+        return reads | self.settling.extra_reads(now)
 
 
 def watch_commands(players: Sequence[RunningLane], *, last: bool) -> dict[str, Command]:

@@ -6,7 +6,7 @@ import contextlib
 import json
 from collections.abc import Collection, Sequence
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 from pvefleet.core.errors import NotNow, Refused
@@ -27,6 +27,7 @@ from pvefleet.engine import (
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.announcement import Announcer
 from pvefleet.engine.codec import decode, encode
+from pvefleet.engine.demands import Forecast
 from pvefleet.engine.guard import GuardStatus
 from pvefleet.engine.journal import FORMAT, OBJECTS, TAKEN, Header, step_history, taken_by
 from pvefleet.engine.journal_copies import KnownRun
@@ -37,7 +38,7 @@ from pvefleet.engine.planning import Planned, plan_reads, plan_with_retry
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import RunReport, RunState, TakenRisk
-from pvefleet.engine.review import Review, reads_for, review_run
+from pvefleet.engine.review import Review, poll_for_review
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.run_execution import execute_run
 from pvefleet.engine.run_report import (
@@ -120,7 +121,7 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
             backups.back_up_nodes(procedure, context, run_lease, holders)
         header = _header(planned, context, run_lease, holders, confirmed)
         announcer = Announcer(context, run_lease) if taken.has_alerts else None
-        scheduler = Scheduler(context, run_lease, holders, poller, header, announcer=announcer)
+        scheduler = Scheduler(context, run_lease, holders, poller, Forecast(current.facts), header, announcer=announcer)
         scheduler.split_brain.exempt = procedure.allowed_in_split_brain
         scheduler.data_guard = DataGuard(header.accepted, possible_moves(current.facts.ha))
         scheduler.shown_steps.update(step.id for step in planned.report.steps)
@@ -178,11 +179,7 @@ def review(known: KnownRun, procedure: Procedure[Any], context: RunContext, goal
         Refused: the nodes are not those of the run, the cluster is split, or a required node cannot store the lease.
     """
     header, lanes = known.header, lanes_of(known.header, procedure)
-    reads = plan_reads(procedure) | reads_for(header, known.entries, lanes, goal)
-
-    def poll() -> Review:
-        return review_run(header, known.entries, lanes, context.observe(reads), goal)
-
+    poll = partial(poll_for_review, context.observe, plan_reads(procedure), (header, known.entries, lanes), goal)
     # A source may have timed out once.
     current = poll() if (first := poll()).lapsed or first.changed else first
     cluster = current.facts
@@ -346,7 +343,9 @@ def _take_over(
     if claimed != header:
         _rewrite_header(claimed, context, run_lease, holders)
     announcer = Announcer(context, run_lease) if taken.has_alerts else None
-    scheduler = Scheduler(context, run_lease, tuple(holders), Poller(context), claimed, known.entries, announcer)
+    scheduler = Scheduler(
+        context, run_lease, tuple(holders), Poller(context), Forecast(cluster), claimed, known.entries, announcer
+    )
     scheduler.split_brain.exempt = _is_allowed_in_split_brain(procedure, current)
     scheduler.data_guard, scheduler.reverts = DataGuard(claimed.accepted), goal is not RunState.DONE
     scheduler.expected = current.expected

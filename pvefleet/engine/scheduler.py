@@ -29,6 +29,7 @@ from pvefleet.engine.announcement import Announcer
 from pvefleet.engine.blockers import awaited_text
 from pvefleet.engine.cfs_locks import LockWaiter
 from pvefleet.engine.commands import Command
+from pvefleet.engine.demands import Forecast, poll_until_complete
 from pvefleet.engine.guard import GuardStatus
 from pvefleet.engine.identity_gates import ExpectedObjects
 from pvefleet.engine.journal import AWAITED, OBJECTS, Entry, Header
@@ -87,6 +88,7 @@ class Scheduler:
     lease: Lease
     holders: tuple[Node, ...]
     poller: Poller
+    forecast: Forecast
     header: Header
     past: tuple[Entry, ...] = ()
     announcer: Announcer | None = None
@@ -170,7 +172,8 @@ class Scheduler:
             for player in players
             if isinstance(player.effect, Observe)
             and player.effect.allow_cached
-            and (cluster := self.poller.cached(player.effect.reads))
+            and (latest := self.poller.latest)
+            and (cluster := self.poller.cached(self.forecast.asked(player.demand, latest)))
         ]
         for player, cluster in answers:
             player.send(cluster)
@@ -303,8 +306,11 @@ class Scheduler:
             ahead = all(player.lane.queued for player in players)
             time.pause(self._pace.next_delay(time.monotonic(), waiting=len(players), ahead=ahead))
         began = time.monotonic()
-        reads = Reads().union(*(player.reads(began) for player in players))
-        cluster = self.poller.poll(reads)
+        cluster = poll_until_complete(
+            self.poller.poll,
+            Reads().union(*(player.expected_reads(self.forecast, began) for player in players)),
+            lambda polled: Reads().union(*(self.forecast.asked(player.demand, polled) for player in players)),
+        )
         self.split_brain.update(cluster)
         if self.announcer:
             self.announcer.skip_unresponsive(cluster)

@@ -18,16 +18,16 @@ from __future__ import annotations
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from functools import partial
 from typing import Any
 
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep, DecisionStep, OnResume, Step, StepWithGoal, VerificationStep
-from pvefleet.facts.guests.transfers import TRANSFERS
+from pvefleet.facts.base import BASE
 from pvefleet.facts.observation import ProblemKind, observations_in
 from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import Reads
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.verdict import Blocker, Verdict, evaluate, first_unmet, unmet
+from pvefleet.model.verdict import Blocker, Question, Verdict, evaluate, first_unmet, unmet
 
 _RETRY_DELAYS = (0.0, 1.0, 3.0, 9.0, 27.0)
 """For each attempt at a step that failed transiently: seconds for which the gate must pass before the attempt."""
@@ -64,11 +64,12 @@ COMPLETED_PHASES = frozenset({Phase.DONE, Phase.ALREADY, Phase.SKIPPED})
 class Observe:
     """Effect: poll the cluster and send back the facts.
 
-    With *allow_cached*, a poll from a moment ago is good enough.
+    The poll answers the step's checks and the further *questions*. With *allow_cached*, a poll from a moment ago is
+    good enough.
     """
 
     step: Step
-    reads: Reads
+    questions: tuple[Question, ...] = ()
     allow_cached: bool = False
 
 
@@ -87,12 +88,12 @@ class Act:
 class Settle:
     """Effect: poll until the step's goal has held for its ``stable_for`` or *timeout* expires; send back the verdict.
 
-    *next_reads* holds the sections that the next step needs first. A poll that may be the last one reads these too.
+    A poll that may be the last one also reads what the step *following* needs first.
     """
 
     step: StepWithGoal
     timeout: float
-    next_reads: Reads = frozenset()
+    following: Step | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,7 +214,7 @@ def drive_lane(lane: Lane, history: History) -> Generator[Effect, Any, Stopped |
     decisions = (step for step in lane.steps if isinstance(step, DecisionStep))
     to_skip = {name for decision in decisions if decision.id in history.skipped for name in decision.skips}
     # Nothing acts between two finished verifications, so one poll serves them all.
-    finished_reads = Reads().union(*(step.reads for step in steps if step.id in history.ended))
+    finished = tuple(question for step in steps if step.id in history.ended for question in step.questions)
     cluster: Cluster | None = None
     for index, step in enumerate(steps):
         if step.id in to_skip:
@@ -224,10 +225,10 @@ def drive_lane(lane: Lane, history: History) -> Generator[Effect, Any, Stopped |
                 to_skip.update(step.skips)
         else:
             if step.id in history.ended:
-                cluster = cluster or (yield Observe(step, finished_reads))
+                cluster = cluster or (yield Observe(replace(step, base=BASE), finished))
                 if step.is_done(cluster):
                     continue
-            ending = yield from _drive_step(step, _reads_ahead(steps[index + 1 :]), history)
+            ending = yield from _drive_step(step, _served_ahead(steps[index + 1 :]), history)
             cluster = None
         yield Record(step, ending.phase, ending.why)
         if ending.phase not in COMPLETED_PHASES:
@@ -235,21 +236,21 @@ def drive_lane(lane: Lane, history: History) -> Generator[Effect, Any, Stopped |
     return None
 
 
-def _reads_ahead(following: Sequence[Step]) -> Reads:
-    """Return the sections that the next step needs, if it may take them from the last poll of the current step."""
+def _served_ahead(following: Sequence[Step]) -> Step | None:
+    """Return the next step, if it may take its facts from the last poll of the current step."""
     if following and not isinstance(following[0], DecisionStep) and following[0].allow_cached_facts:
-        return following[0].all_reads
-    return Reads()
+        return following[0]
+    return None
 
 
 def _decide(step: DecisionStep) -> Generator[Effect, Any, _Ending]:
     """Make a decision on a poll that passes its gate."""
-    cluster = yield Observe(step, step.all_reads)
+    cluster = yield Observe(step)
     gate = first_unmet(step.gate, cluster)
     if not gate.met:
         gate = yield AwaitGate(step, 0.0)
         if gate.met:
-            cluster = yield Observe(step, step.all_reads)
+            cluster = yield Observe(step)
             gate = first_unmet(step.gate, cluster)
     if not gate.met:
         return _Ending(Phase.REFUSED, gate.why, gate.blocker)
@@ -257,9 +258,9 @@ def _decide(step: DecisionStep) -> Generator[Effect, Any, _Ending]:
     return _Ending(Phase.SKIPPED if verdict.met else Phase.ALREADY, verdict.why)
 
 
-def _drive_step(step: StepWithGoal, next_reads: Reads, history: History) -> Generator[Effect, Any, _Ending]:
+def _drive_step(step: StepWithGoal, following: Step | None, history: History) -> Generator[Effect, Any, _Ending]:
     """Take an action or a verification through the five phases."""
-    settle = Settle(step, step.timeout, next_reads)
+    settle = Settle(step, step.timeout, following)
     interrupted: Verdict | None = None
     if step.id in history.in_progress:
         interrupted = yield from _resume(settle, is_overdue=step.id in history.overdue)
@@ -300,13 +301,16 @@ def _resume(settle: Settle, *, is_overdue: bool) -> Generator[Effect, Any, Verdi
 
 def _had_no_effect(step: StepWithGoal) -> Generator[Effect, Any, bool]:
     """Poll whether the step's effect is missing, and neither a task nor a booting node can still bring it."""
-    cluster: Cluster = yield Observe(step, step.all_reads | ({TASKS, TRANSFERS} if step.transfers else {TASKS}))
-    tasks = (node[TASKS] for node in cluster.nodes)
-    is_idle = all(found.is_read and not any(task.running for task in found.value) for found in tasks)
+    cluster: Cluster = yield Observe(step, (partial(_is_idle, step),))
+    return not step.is_done(cluster) and (_is_idle(step, cluster) or first_unmet(step.gate, cluster).met)
+
+
+def _is_idle(step: StepWithGoal, cluster: Cluster) -> bool:
+    tasks = [node[TASKS] for node in cluster.nodes]
     # A transfer may be the work of HA or of the replication scheduler.
     if step.transfers and step.transfers.may_be_running(cluster):
-        is_idle = False
-    return not step.is_done(cluster) and (is_idle or first_unmet(step.gate, cluster).met)
+        return False
+    return all(found.is_read and not any(task.running for task in found.value) for found in tasks)
 
 
 def _check_need(step: StepWithGoal, interrupted: Verdict | None) -> Generator[Effect, Any, Cluster | _Ending]:
@@ -314,9 +318,9 @@ def _check_need(step: StepWithGoal, interrupted: Verdict | None) -> Generator[Ef
 
     *interrupted* is the verdict of phase 1, if that has run.
     """
-    cluster: Cluster = yield Observe(step, step.all_reads, allow_cached=step.allow_cached_facts)
+    cluster: Cluster = yield Observe(step, allow_cached=step.allow_cached_facts)
     if _is_inconclusive(step, cluster):
-        cluster = yield Observe(step, step.all_reads)
+        cluster = yield Observe(step)
     if step.is_done(cluster):
         if interrupted is None:
             return _already_done(step, cluster)
@@ -324,7 +328,7 @@ def _check_need(step: StepWithGoal, interrupted: Verdict | None) -> Generator[Ef
         return _Ending(Phase.STUCK, unsettled.why or interrupted.why, unsettled.blocker)
     if _data_loss(step, cluster):
         # A skip is final, so a second poll must confirm it.
-        cluster = yield Observe(step, step.all_reads)
+        cluster = yield Observe(step)
         if why := _data_loss(step, cluster):
             return _Ending(Phase.SKIPPED, why)
     return cluster
@@ -368,7 +372,7 @@ def _evaluate_gate(step: StepWithGoal, cluster: Cluster) -> Generator[Effect, An
         return gate
     may_have_cleared = gate.needs_second_poll if gate.final else step.allow_cached_facts or gate.transient
     if may_have_cleared:
-        return first_unmet(step.preconditions, (yield Observe(step, step.all_reads)))
+        return first_unmet(step.preconditions, (yield Observe(step)))
     return gate
 
 
@@ -380,7 +384,7 @@ def _pass_gate(
         gate = yield AwaitGate(step, delay)
         # The operation that blocked the gate may have done this step's work, and so closed the gate permanently.
         if gate.met or gate.final:
-            cluster = yield Observe(step, step.all_reads, allow_cached=True)
+            cluster = yield Observe(step, allow_cached=True)
             if step.is_done(cluster):
                 return _already_done(step, cluster)
     return None if gate.met else _Ending(failure, gate.why, gate.blocker)
@@ -390,7 +394,7 @@ def _act(step: StepWithGoal, delay: float, failure: Phase) -> Generator[Effect, 
     """Phase 4: run the commands. Return the error of a failed command, or how the step ends if nothing was run."""
     outcome: NotRun | Failed | None = yield Act(step)
     while isinstance(outcome, Delayed):
-        cluster = yield Observe(step, step.all_reads)
+        cluster = yield Observe(step)
         if step.is_done(cluster):
             return _already_done(step, cluster)
         gate = first_unmet(step.preconditions, cluster)
@@ -427,7 +431,7 @@ def _settle(settle: Settle) -> Generator[Effect, Any, Verdict]:
     verdict: Verdict = yield settle
     if verdict.met or not isinstance(step, ActionStep) or step.remedy is None:
         return verdict
-    cluster = yield Observe(step, step.all_reads)
+    cluster = yield Observe(step, step.remedy.gate)
     if first_unmet(step.remedy.gate, cluster).met:
         # The journal records the remedy as another attempt at the same step.
         outcome = yield Act(replace(step, title=step.remedy.title, act=step.remedy.act))
@@ -442,7 +446,7 @@ def _retry_verbosely(settle: Settle, failed: Verdict) -> Generator[Effect, Any, 
     if not isinstance(step, ActionStep) or step.verbose_retry is None:
         return failed
     retry = step.verbose_retry
-    cluster = yield Observe(step, step.all_reads | retry.reads)
+    cluster = yield Observe(step, (lambda polled: retry.select(polled, step.act),))
     commands = retry.select(cluster, step.act)
     if not (commands and first_unmet(step.preconditions, cluster).met):
         return failed

@@ -18,9 +18,10 @@ from pvefleet.engine.consequences import Consequences, QuorumGain
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import Transfers
-from pvefleet.facts.section import Readable, Reads
+from pvefleet.facts.base import BASE
+from pvefleet.facts.section import Section
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.verdict import Check, CheckWrapper, evaluate, first_unmet, is_blocked
+from pvefleet.model.verdict import Check, CheckWrapper, Question, evaluate, first_unmet, is_blocked
 
 
 class InvalidStep(Exception):
@@ -94,23 +95,21 @@ class Remedy:
 class VerboseRetry:
     """A second attempt at commands that say why they fail only in verbose mode. It must pass the step's gate again.
 
-    After a poll of *reads*, *select* returns the verbose form of those commands of the step that need it. *succeeded*
+    *select* returns the verbose form of those commands of the step that need it. *succeeded*
     is reported if the second attempt completes the step.
     """
 
-    reads: Reads
     select: Callable[[Cluster, Sequence[Command]], tuple[Command, ...]]
     succeeded: str
 
 
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
-    """How to explain a failed step. After a poll of *reads*, *find* returns the cause and its fix, or no steps.
+    """How to explain a failed step. *find* returns the cause and its fix, or no steps.
 
     *guests* are the VMIDs that *find* examines.
     """
 
-    reads: Reads
     find: Callable[[Cluster], Fix]
     guests: tuple[int, ...] = ()
 
@@ -122,9 +121,8 @@ class _GatedStep:
     Attributes:
         id: a name such as ``restart/pve02`` that identifies the step in the journal. It must never change.
         title: the description in the plan and in the progress output.
-        reads: the sections of facts that the checks need, besides the base facts.
+        base: the base facts of the step's polls. QUORUM and NO_BASE are cheaper, if the checks need no more.
         gate: the pre-checks of this step. If one fails, the step is *refused*, and its lane stops.
-        gate_reads: further sections that only the gate needs.
         gate_timeout: seconds to wait for a transient gate failure to clear. 0 fails immediately.
         gate_transfers: the operations, such as migrations, that the gate waits for. Their progress is shown, and
             restarts ``gate_timeout``.
@@ -135,35 +133,29 @@ class _GatedStep:
 
     id: str
     title: str
-    reads: Reads = frozenset()
+    base: Section = BASE
     gate: tuple[Check, ...] = ()
-    gate_reads: Reads = frozenset()
     gate_timeout: float = 0.0
     gate_transfers: Transfers | None = None
     targets: tuple[Target, ...] = ()
     diagnosis: Diagnosis | None = None
 
     @property
-    def all_reads(self) -> Reads:
-        """The sections that the gate and the other checks need together."""
-        return self.reads | self.gate_reads
+    def questions(self) -> tuple[Question, ...]:
+        """The functions that the engine evaluates for the step, besides its :attr:`preconditions`."""
+        return ()
 
     @property
     def preconditions(self) -> tuple[Check, ...]:
         """All checks that must pass before the step goes ahead."""
         return self.gate
 
-    def with_gate(self, *checks: Check, reads: Iterable[Readable] = (), timeout: float = 0.0) -> Self:
+    def with_gate(self, *checks: Check, timeout: float = 0.0) -> Self:
         """Return the step with further gate checks, for a hazard that its builder cannot know.
 
-        *reads* are the sections that *checks* need. The step waits at least *timeout* seconds for its gate.
+        The step waits at least *timeout* seconds for its gate.
         """
-        return replace(
-            self,
-            gate=(*self.gate, *checks),
-            gate_reads=self.gate_reads.union(reads),
-            gate_timeout=max(self.gate_timeout, timeout),
-        )
+        return replace(self, gate=(*self.gate, *checks), gate_timeout=max(self.gate_timeout, timeout))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -198,16 +190,20 @@ class _StepWithGoal(_GatedStep):
         """All checks that the step waits for."""
         return self.done
 
+    @property
+    def questions(self) -> tuple[Question, ...]:
+        return (*self.goal, self.steady) if self.steady else self.goal
+
     def is_done(self, cluster: Cluster) -> bool:
         """Return whether the step has nothing to do."""
         return first_unmet(self.done, cluster).met
 
-    def wrap_done(self, wrapper: CheckWrapper, *, reads: Iterable[Readable] = ()) -> Self:
-        """Return the step whose ``done`` checks are judged by *wrapper*, which needs the sections *reads*.
+    def wrap_done(self, wrapper: CheckWrapper) -> Self:
+        """Return the step whose ``done`` checks are judged by *wrapper*.
 
         A lane uses this if one of its later steps, such as a reboot, makes the effect impossible to observe.
         """
-        return replace(self, done=(partial(wrapper, checks=self.done),), reads=self.reads.union(reads))
+        return replace(self, done=(partial(wrapper, checks=self.done),))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -243,7 +239,7 @@ class ActionStep(_StepWithGoal):
         verbose_retry: tried once if the step has acted and has failed.
         repair: the advice if the step has failed, or if a data check has skipped the step.
         leftovers: if the step has acted but not completed, finds the damage that a retry cannot repair, in one more
-            poll of ``reads``, and yields the steps that repair the damage.
+            poll, and yields the steps that repair the damage.
     """
 
     gate: tuple[Check, ...] = field()
@@ -333,6 +329,10 @@ class VerificationStep(_StepWithGoal):
         if not (self.done or self.hidden_if_done):
             raise InvalidStep(f"step {self.id} has no done check, so it verifies nothing")
 
+    @property
+    def questions(self) -> tuple[Question, ...]:
+        return (*self.done, *filter(None, (self.steady, self.note)))
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DecisionStep(_GatedStep):
@@ -351,6 +351,10 @@ class DecisionStep(_GatedStep):
         if not self.skips:
             raise InvalidStep(f"step {self.id} can skip no step; use a VerificationStep")
 
+    @property
+    def questions(self) -> tuple[Question, ...]:
+        return (self.skip_if,)
+
     def is_done(self, cluster: Cluster) -> bool:
         """Return whether the decision would let its lane continue unchanged."""
         return first_unmet(self.gate, cluster).met and not evaluate(self.skip_if, cluster).met
@@ -363,6 +367,7 @@ Step = ActionStep | VerificationStep | DecisionStep
 class ActionOptions(TypedDict, total=False):
     """Fields of :class:`ActionStep` that a shared builder passes on unchanged, as ``**options``."""
 
+    base: Section
     gate_timeout: float
     allow_cached_facts: bool
     parallel: bool

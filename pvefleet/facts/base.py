@@ -11,3 +11,5 @@ BASE = Section("base", (*machine.SOURCES, *fingerprint.SOURCES, *corosync.SOURCE
 """The host, corosync and its configuration, pmxcfs and the guest list. Commands need not request it."""
 QUORUM = Section("quorum", (*machine.SOURCES, *fingerprint.SOURCES, *corosync.QUORUM_SOURCES, *pmxcfs.SOURCES))
 """Replaces BASE for changes to guests, which need neither corosync's link status nor its cmap."""
+NO_BASE = Section("no-base", ())
+"""Omits BASE from a poll that reads only the guests' marks and the tasks."""

@@ -14,7 +14,7 @@ from pvefleet.core.node_name import node_name
 from pvefleet.core.remote_files import run_script
 from pvefleet.facts import load, stalls
 from pvefleet.facts.agent import black_box
-from pvefleet.facts.base import BASE, QUORUM
+from pvefleet.facts.base import BASE, NO_BASE, QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts, SavedCopy
 from pvefleet.facts.guests import configs as guest_configs
 from pvefleet.facts.guests import listing as guests
@@ -73,9 +73,9 @@ def facts_script(
 def script_for_sections(*sections: Section) -> FactsScript:
     """Return the script for *sections* and BASE.
 
-    BASE is omitted if QUORUM replaces it, or if only GUEST_MARKS is requested, with or without TASKS.
+    BASE is omitted if QUORUM replaces it, or if NO_BASE applies.
     """
-    light = GUEST_MARKS in sections and {GUEST_MARKS, TASKS}.issuperset(sections)
+    light = NO_BASE in sections and {NO_BASE, GUEST_MARKS, TASKS}.issuperset(sections)
     wanted = frozenset(sections if light or QUORUM in sections else (BASE, *sections))
     # The base section comes first, so that another section can replace one of its sources with a longer version.
     ordered = sorted(

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
 from pvefleet.core.errors import NodeError
 from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint, majority_fingerprint
+from pvefleet.facts.demand import ask
 from pvefleet.facts.observation import Composite, Problem, ProblemKind, Seen, Unread, describe_unread, observations_in
 from pvefleet.facts.section import ParsedSection, PollAnswers, Section, SectionNotRequested
 
@@ -140,6 +141,7 @@ class NodeFacts(Composite):
         Raises:
             SectionNotRequested: ``cluster.check`` is running, and none of its checks declares *section*.
         """
+        ask(section)
         for name in section.names:
             if name in self.values:
                 return cast("T", self.values[name])
@@ -149,6 +151,7 @@ class NodeFacts(Composite):
 
     def has(self, section: ParsedSection[Any]) -> bool:
         """Return whether *section* was requested, and the node has responded with a value for it."""
+        ask(section)
         return any(self.values.get(name) is not None for name in section.names)
 
     def get(self, section: ParsedSection[T]) -> T | None:

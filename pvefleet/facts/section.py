@@ -55,8 +55,8 @@ class ParsedSection(Section, Generic[T_co]):
     Attributes:
         parse: builds the value from a node's answers. It must accept missing answers, as :meth:`Answers.read` does.
             If it returns a :class:`Seen`, status reports name a failed source automatically.
-        names: the section's name, followed by those of its *subsets*. A subset has the same parser and fewer sources,
-            and supplies the value if a poll has requested only the subset.
+        names: the section's name, followed by those that can supply its value instead. A section and its *subsets*
+            have the same parser, and stand in for each other.
     """
 
     def __init__(
@@ -67,11 +67,13 @@ class ParsedSection(Section, Generic[T_co]):
         *,
         notes_only: bool = False,
         is_deferred: bool = False,
-        subsets: Sequence[Section] = (),
+        subsets: Sequence[ParsedSection[T_co]] = (),
     ) -> None:
         super().__init__(name, sources, notes_only=notes_only)
-        self.parse, self.is_deferred = parse, is_deferred
-        self.names = (name, *(subset.name for subset in subsets))
+        self.parse, self.is_deferred, self.subsets = parse, is_deferred, tuple(subsets)
+        self.names: tuple[str, ...] = (name, *(subset.name for subset in subsets))
+        for subset in subsets:
+            subset.names += (name,)
 
 
 @dataclass(frozen=True, slots=True)

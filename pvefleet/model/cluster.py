@@ -8,22 +8,27 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import fields, replace
 from datetime import UTC, datetime, tzinfo
-from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from pvefleet.core.fingerprint import is_in_another_cluster, read_fingerprint
 from pvefleet.facts.agent.black_box import LastSeen
+from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster import RawFacts, assemble
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.demand import ask
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM, DeviceMapping
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.host.machine import Machine
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.pve.ha import HA, HA_RECOVERIES, HaFailover
+from pvefleet.facts.quorum.memberships import EVIDENCE
+from pvefleet.facts.quorum.qnetd import QNETD, QnetdFacts
 from pvefleet.facts.runs.held_run import HeldRun
+from pvefleet.facts.section import STANDBYS, Login, OtherCluster
 from pvefleet.model import membership as members
 from pvefleet.model.authority import nodes_by_authority
+from pvefleet.model.cached_per_facts import cached_answer
 from pvefleet.model.guests import ownership
 from pvefleet.model.maybe import Maybe
 from pvefleet.model.names import NodeNames, node_names
@@ -35,6 +40,7 @@ if TYPE_CHECKING:
     from parsers.ha_resources_cfg import HaResource
     from parsers.storage_cfg import Storage
     from parsers.task_index import Task
+    from pvefleet.core.evidence import Proof
     from pvefleet.facts.quorum.corosync import ConfFile
     from pvefleet.model.guests.guest import Guest, GuestInventory
     from pvefleet.model.ha.state import HaModel
@@ -82,7 +88,7 @@ class Cluster(ClusterFacts):
 
     # The nodes and their membership
 
-    @cached_property
+    @cached_answer
     def responding_nodes(self) -> tuple[ClusterNode, ...]:
         return tuple(node for node in self.nodes if node.responded)
 
@@ -95,22 +101,22 @@ class Cluster(ClusterFacts):
     def responding_node(self, name: str) -> ClusterNode | None:
         return cast("ClusterNode | None", super().responding_node(name))
 
-    @cached_property
+    @cached_answer
     def names(self) -> NodeNames:
         """Each node's name in hosts.toml and in the cluster."""
         return node_names(self)
 
-    @cached_property
+    @cached_answer
     def corosync_conf(self) -> ConfFile | None:
         """The newest copy of corosync.conf; None if no copy was read."""
         return members.newest_corosync_conf(self)
 
-    @cached_property
+    @cached_answer
     def membership(self) -> members.Membership:
         """The nodelist and the partitions."""
         return members.membership(self)
 
-    @cached_property
+    @cached_answer
     def quorate_nodes(self) -> tuple[ClusterNode, ...]:
         """The responding nodes of the quorate partition."""
         return cast("tuple[ClusterNode, ...]", members.quorate_nodes(self))
@@ -119,12 +125,12 @@ class Cluster(ClusterFacts):
         """Check that the node is one of the :attr:`quorate_nodes`."""
         return any(node.name == name for node in self.quorate_nodes)
 
-    @cached_property
+    @cached_answer
     def deciding_nodes(self) -> tuple[ClusterNode, ...]:
         """The nodes on which a change can rest: the quorate nodes, or the only node if it is standalone."""
         return cast("tuple[ClusterNode, ...]", members.cluster_nodes(self))
 
-    @cached_property
+    @cached_answer
     def confirming_nodes(self) -> tuple[ClusterNode, ...]:
         """The :attr:`deciding_nodes` that must agree on an owner, which may leave out a node without pmxcfs."""
         return cast("tuple[ClusterNode, ...]", ownership.confirming_nodes(self))
@@ -134,7 +140,7 @@ class Cluster(ClusterFacts):
         """Whether hosts.toml lists a single node, and that node is known to be in no cluster."""
         return members.is_standalone_host(self)
 
-    @cached_property
+    @cached_answer
     def outside_hosts(self) -> Mapping[str, Standing]:
         """The responding hosts that are outside the cluster, each with its relation to it."""
         return hosts_outside_cluster(self)
@@ -179,9 +185,42 @@ class Cluster(ClusterFacts):
             and not is_in_another_cluster(read_fingerprint(summary.fingerprint), self.fingerprint)
         ]
 
+    # What only a probe from here can show
+
+    def evidence_for(self, node: str) -> Proof | None:
+        """Return the evidence that an offline node is down or alive; None if the node was not probed."""
+        ask(BASE, EVIDENCE)
+        return next((proof for proof in self.proofs if proof.node == node), None)
+
+    def is_confirmed_down(self, node: str) -> bool:
+        """Check that the evidence about an offline node suffices."""
+        return (proof := self.evidence_for(node)) is not None and proof.suffices
+
+    def login_error(self, node: str) -> Seen[str]:
+        """Return why a new SSH login to *node* fails; empty if it works."""
+        ask(Login(node))
+        return Seen.derived(f"a new SSH login to {node}", dict(self.logins).get(node))
+
+    @property
+    def qnetd_server(self) -> QnetdFacts | None:
+        """The procedure's QNetd server as each node sees it; None if it was not probed."""
+        ask(QNETD)
+        return self.qnetd
+
+    def other_cluster(self, name: str) -> Cluster | None:
+        """Return another cluster; None if hosts.toml does not list it, or if it was not read."""
+        ask(OtherCluster(name))
+        return next((other for other in self.other_clusters if other.name == name), None)
+
+    @property
+    def declared_standbys(self) -> tuple[str, ...]:
+        """The names of the clusters that hosts.toml declares as standbys of this cluster."""
+        ask(STANDBYS)
+        return self.standbys
+
     # The guests
 
-    @cached_property
+    @cached_answer
     def guest_inventory(self) -> GuestInventory:
         """The guests together with the nodes' disputes about them, and whether the list is known at all."""
         from pvefleet.model.guests.inventory import guest_inventory
@@ -193,7 +232,7 @@ class Cluster(ClusterFacts):
         """Each guest once, with its reported owner, its configuration and its state."""
         return self.guest_inventory.guests
 
-    @cached_property
+    @cached_answer
     def guests_by_vmid(self) -> Mapping[int, Guest]:
         """The :attr:`guests` by VMID."""
         return {guest.vmid: guest for guest in self.guests}
@@ -210,13 +249,13 @@ class Cluster(ClusterFacts):
         """Return a guest's owner for a change, on which the quorate nodes must agree; empty if it does not exist."""
         return ownership.confirmed_owner(self, vmid)
 
-    @cached_property
+    @cached_answer
     def running_vmids(self) -> frozenset[int]:
         """The guests that are known to be running on any node."""
         processes = self.answers(lambda node: node.guest_processes).values()
         return frozenset(vmid for found in processes for vmid in found.running)
 
-    @cached_property
+    @cached_answer
     def nodes_with_process(self) -> Mapping[int, Sequence[str]]:
         """The nodes on which each guest is known to have a process, by VMID."""
         nodes: dict[int, list[str]] = {}
@@ -225,7 +264,7 @@ class Cluster(ClusterFacts):
                 nodes.setdefault(vmid, []).append(name)
         return nodes
 
-    @cached_property
+    @cached_answer
     def last_migrations(self) -> Mapping[str, Task]:
         """The last successful migration that a task history shows for each guest, by its VMID as text."""
         histories = self.answers(lambda node: node.task_history).values()
@@ -247,14 +286,14 @@ class Cluster(ClusterFacts):
 
     # What /etc/pve defines for the whole cluster
 
-    @cached_property
+    @cached_answer
     def ha(self) -> HaModel:
         """The resources, rules and managers of HA."""
         from pvefleet.model.ha.state import build_ha_model
 
         return build_ha_model(self)
 
-    @cached_property
+    @cached_answer
     def ha_resources(self) -> Seen[tuple[HaResource, ...]]:
         """The HA resources of the :attr:`deciding_nodes`. Unlike :attr:`ha`, they are read with the guests."""
         return Seen.first_read("the HA resources", (node.ha_resources for node in self.deciding_nodes))
@@ -264,14 +303,14 @@ class Cluster(ClusterFacts):
         """The latest recoveries in each CRM journal that was read, by node. Any node may have been the master."""
         return self.answers(lambda node: node[HA].failovers or Seen.derived("the journal of the CRM", None))
 
-    @cached_property
+    @cached_answer
     def last_ha_recoveries(self) -> Mapping[str, HaFailover]:
         """The newest recovery of each HA resource that a journal of the last 30 days shows."""
         journals = self.answers(lambda node: node[HA_RECOVERIES]).values()
         recoveries = sorted((entry for journal in journals for entry in journal), key=lambda entry: entry.at)
         return {recovery.sid: recovery for recovery in recoveries}
 
-    @cached_property
+    @cached_answer
     def replication(self) -> ReplicationView:
         """The replication jobs, and their states on the owners."""
         from pvefleet.model.replicas.jobs import replication_view
@@ -288,19 +327,19 @@ class Cluster(ClusterFacts):
         storages = self.storages.or_else({}).values()
         return [storage for storage in storages if not storage.nodes or node.pve_name in storage.nodes]
 
-    @cached_property
+    @cached_answer
     def storages_for_change(self) -> Seen[Mapping[str, Storage]]:
         """The :attr:`storages`, unless only a node outside the main partition has read them. Its copy may be old."""
         viewers = self.membership.main.viewers if self.membership.main else ()
         is_current = self.is_config_only or any(self.node(name)[REPLICATION].storages.is_read for name in viewers)
         return self.storages if is_current else Seen.derived(self.storages.source, None)
 
-    @cached_property
+    @cached_answer
     def device_mappings(self) -> Seen[tuple[DeviceMapping, ...]]:
         """The resource mappings. Their nodes have their names in the cluster."""
         return Seen.first_read("the resource mappings", (node[ROOM].mappings for node in nodes_by_authority(self)))
 
-    @cached_property
+    @cached_answer
     def time_zone(self) -> tzinfo:
         """The time zone of the first node that reports one, or else UTC."""
         return next((found.zone for found in self.answers(lambda node: node[REPLICATION].zone).values()), UTC)

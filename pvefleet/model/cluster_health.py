@@ -6,6 +6,7 @@ from collections.abc import Collection, Hashable, Iterable
 
 from pvefleet.core.report import LinkRow, LinkState
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.database_error import DATABASE_ERROR
 from pvefleet.facts.pve.ha import HA
@@ -205,8 +206,10 @@ def is_pmxcfs_writable(facts: ClusterFacts, *, node: str) -> Verdict:
         return unmet(f"/etc/pve on {node} could not be read")
     if not state.mounted:
         return unmet(f"/etc/pve is not mounted on {node}")
-    if node_facts and (seen := node_facts.get(DATABASE_ERROR)) and seen.or_none:
-        return unmet(f"pmxcfs on {node} rejects all writes until it is restarted ({seen.value})")
+    with if_polled():
+        error = facts.node(node)[DATABASE_ERROR].or_none
+    if error:
+        return unmet(f"pmxcfs on {node} rejects all writes until it is restarted ({error})")
     return MET if state.writable else unmet(f"/etc/pve on {node} is read-only")
 
 

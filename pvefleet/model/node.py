@@ -6,7 +6,7 @@ from dataclasses import replace
 from math import inf
 from typing import TYPE_CHECKING, Any, Self
 
-from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG, JobsFile, ReplicationFacts
+from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG, JobsFile
 from pvefleet.facts.host.services import UNIT_JOURNALS, JournalEntry
 from pvefleet.facts.observation import ProblemKind, Seen, polled
 from pvefleet.facts.pve.ha import HA, FailingMigration, HaFiles, Watchdog
@@ -49,12 +49,12 @@ class ClusterNode(NodeGuests, NodeHost, NodeMembership, NodeStorage):
     @property
     def replication_jobs(self) -> Seen[JobsFile]:
         """The jobs in the node's copy of /etc/pve. The nodes have their names in the cluster."""
-        return self._replication.jobs
+        return self[REPLICATION_CONFIG].jobs
 
     @property
     def defined_storages(self) -> Seen[tuple[Storage, ...]]:
         """The storages in the node's copy of /etc/pve."""
-        return self._replication.storages
+        return self[REPLICATION_CONFIG].storages
 
     @property
     def replication_states(self) -> Seen[tuple[ReplicationState, ...]]:
@@ -90,10 +90,6 @@ class ClusterNode(NodeGuests, NodeHost, NodeMembership, NodeStorage):
             seen for seen in (read.held, read.disks) if seen.kind not in (ProblemKind.ABSENT, ProblemKind.NOT_READ)
         )
         return polled(read.jobs, read.states, read.zone, read.running, read.logs, read.storages, *pools)
-
-    @property
-    def _replication(self) -> ReplicationFacts:
-        return self[REPLICATION if REPLICATION in self.sections else REPLICATION_CONFIG]
 
     @property
     def watchdog(self) -> Seen[Watchdog]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 
 from pvefleet.facts.cluster_facts import NodeFacts
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.host.services import BOOT_SECONDS, UNIT_STATES, UnitStatus
 from pvefleet.facts.observation import NOT_KEPT, Problem, ProblemKind, Seen
@@ -56,8 +57,10 @@ def is_disabled(node: NodeFacts, unit: str) -> bool:
 
 
 def _unit_status(node: NodeFacts, unit: str) -> Seen[UnitStatus]:
-    section = node.get(HA) or node.get(HEALTH)
-    units = section.units if section else node[UNIT_STATES]
+    with if_polled():
+        section = node.get(HA) or node.get(HEALTH)
+    own = node[UNIT_STATES]
+    units = section.units if section else own
     if units.is_read and unit in units.value:
         return Seen(units.source, units.value[unit])
     return Seen(units.source, problem=units.problem or Problem(ProblemKind.NOT_READ, NOT_KEPT))

@@ -8,7 +8,6 @@ from typing import Protocol
 
 from pvefleet.core.advice import Fix
 from pvefleet.facts.observation import Unread
-from pvefleet.facts.section import Reads
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.standing import restrict_to_nodelist
 
@@ -19,13 +18,12 @@ class Blocker:
 
     Attributes:
         guests: the guests that the fix changes. The stopped run lends its lease for them.
-        find_fix: returns the fix from a poll of *reads*. Its last step is the run's next command. If there is none, or
+        find_fix: returns the fix from a new poll. Its last step is the run's next command. If there is none, or
             if that step has a condition, the next command aborts the run, so that the change can be planned again.
     """
 
     guests: tuple[int, ...] = ()
     find_fix: Callable[[Cluster], Fix] | None = None
-    reads: Reads = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +67,9 @@ MET = Verdict(True)
 
 Check = Callable[[Cluster], Verdict]
 """A pure function that evaluates one condition on the facts. It needs no guard for an unread source: see evaluate()."""
+
+Question = Callable[[Cluster], object]
+"""Any pure function of the cluster. The engine polls what it asks."""
 
 
 class CheckWrapper(Protocol):

@@ -24,8 +24,6 @@ from pvefleet.engine.state_machine import (
 )
 from pvefleet.engine.steps import ActionStep, DecisionStep, Revert, VerificationStep
 from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.section import Section
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
 from tests.support.in_memory.world import World
@@ -79,17 +77,14 @@ def test_a_step_checks_its_gate_acts_waits_and_is_recorded_as_done() -> None:
     assert stopped is None
 
 
-@pytest.mark.parametrize(("allow_cached", "next_reads"), [(True, frozenset({HA, ZFS})), (False, frozenset())])
-def test_a_step_prefetches_the_facts_of_the_next_step_only_if_that_allows_cached_facts(
-    allow_cached: bool, next_reads: frozenset[Section]
-) -> None:
-    reads, gate_reads = frozenset({HA}), frozenset({ZFS})
-    following = replace(step("b"), reads=reads, gate_reads=gate_reads, allow_cached_facts=allow_cached)
+@pytest.mark.parametrize("allow_cached", [True, False])
+def test_a_step_prefetches_the_facts_of_the_next_step_only_if_that_allows_cached_facts(allow_cached: bool) -> None:
+    following = replace(step("b"), allow_cached_facts=allow_cached)
     effects = drive_lane(Lane((step("a"), following)), History())
     yielded = [effects.send(answer) for answer in (None, FACTS, None)]
 
     assert isinstance(yielded[-1], Settle)
-    assert yielded[-1].next_reads == next_reads
+    assert yielded[-1].following is (following if allow_cached else None)
 
 
 def test_a_step_whose_goal_is_already_reached_is_skipped() -> None:

@@ -11,7 +11,7 @@ import pytest
 from pvefleet.engine import runs
 from pvefleet.engine.journal import read_entries, read_header
 from pvefleet.engine.reports.runs import RunState
-from pvefleet.engine.review import reads_for, review_run
+from pvefleet.engine.review import poll_for_review
 from tests.gates.capture import RUN, Scenario
 from tests.gates.scenarios import SCENARIOS
 from tests.support.in_memory.stage import Stage
@@ -46,7 +46,7 @@ def test_an_undisturbed_run_shows_no_manual_change_before_any_poll(tmp_path: Pat
         if text and reviews[text] <= POLLS_PER_STEP:
             run = read_header((directory / "header").read_text()), read_entries(text), plan.lanes
             for goal in (RunState.DONE, RunState.UNDONE):
-                review = review_run(*run, context.observe(plan.procedure.reads | reads_for(*run, goal)), goal)
+                review = poll_for_review(context.observe, plan.procedure.reads, run, goal)
                 found.update({(goal, step.id): why for step, why in (*review.lapsed, *review.blocked)})
                 found.update({(goal, target.key): why for target, why in review.changed.items()})
         return context.observe(reads)

@@ -15,8 +15,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep, DecisionStep, InvalidStep, OnResume, Revert, Step, VerificationStep
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, first_unmet, unmet
 from tests.gates.scenarios import SCENARIOS
@@ -90,12 +88,12 @@ def test_each_type_of_step_has_only_its_own_fields(build: Any) -> None:
         build()
 
 
-def test_a_further_gate_keeps_the_checks_sections_and_longer_timeout_of_the_step() -> None:
-    step = action(gate=(passes,), gate_reads=frozenset({HA}), gate_timeout=60.0)
+def test_a_further_gate_keeps_the_checks_and_longer_timeout_of_the_step() -> None:
+    step = action(gate=(passes,), gate_timeout=60.0)
 
-    gated = step.with_gate(fails, reads={ZFS}, timeout=5.0)
+    gated = step.with_gate(fails, timeout=5.0)
 
-    assert (gated.gate, gated.gate_reads, gated.gate_timeout) == ((passes, fails), {HA, ZFS}, 60.0)
+    assert (gated.gate, gated.gate_timeout) == ((passes, fails), 60.0)
 
 
 def test_a_wrapper_gets_the_original_done_checks() -> None:

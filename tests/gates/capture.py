@@ -14,15 +14,16 @@ from pvefleet.core.evidence import Proof
 from pvefleet.engine import journal_copies, planning, runs, scheduler
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.codec import decode, encode
+from pvefleet.engine.demands import Demand, Forecast, poll_until_complete
 from pvefleet.engine.journal import last_epoch
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.state_machine import Act, Effect, History, Observe, Record, drive_lane
 from pvefleet.engine.steps import ActionStep, DecisionStep, Step, actions_in
 from pvefleet.facts.base import BASE
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.quorum.qnetd import QNETD, QnetdFacts
-from pvefleet.facts.section import Login, Section
+from pvefleet.facts.section import Login, Reads, Section
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import Check, evaluate
 from tests.gates.source import guarded_lanes, trace_lanes
 from tests.support.in_memory.stage import Stage
@@ -78,9 +79,12 @@ class State:
     def copy_from(cls, stage: Stage) -> State:
         return cls(deepcopy(stage.world), stage.proofs, stage.logins, stage.world.qnetd_facts())
 
-    def poll(self, step: Step) -> ClusterFacts:
-        """Read only what *step* declares, through the real parsers."""
-        reads = step.reads | step.gate_reads
+    def poll(self, step: Step) -> Cluster:
+        """Read only what the engine would read for *step*, through the real parsers."""
+        demand, forecast = Demand(step, before_action=True), Forecast(self.read(Reads()))
+        return poll_until_complete(self.read, forecast.expected(demand), partial(forecast.asked, demand))
+
+    def read(self, reads: Reads) -> Cluster:
         sections = [section for section in reads if isinstance(section, Section)]
         return replace(
             self.world.with_other_clusters(self.world.facts(*(sections or [BASE])), reads),

@@ -21,7 +21,7 @@ def identity_problems(gate: Gate) -> Iterator[str]:
         return
     step = replace(gate.step, gate=(), revert=None)
     for target in checked_targets(step):
-        present = state_of(gate.state.poll(replace(step, gate_reads=sections_for((target,)))), step, target)
+        present = state_of(gate.state.read(sections_for((target,))), step, target)
         (lane,) = with_identity_gates([Lane((step,))], ExpectedObjects({target.key: ANOTHER}), reverts=False)
         (guarded,) = lane.steps
         if present and present.identity and not first_unmet(guarded.gate, gate.state.poll(guarded)).final:

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import runpy
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from pvefleet.facts.base import BASE
+from pvefleet.facts.demand import if_polled
 from pvefleet.model.cluster_health import all_links_connected
+from pvefleet.model.verdict import Check
 from tests.gates.source import Trace, unevaluated_gates
 from tests.gates.suggest import suggest
 from tests.gates.table import TABLE, Gates, gates_of, problems, read_rows, untested
@@ -39,7 +42,7 @@ def test_fault_injection_detects_a_pre_check_that_was_removed_from_a_step(gates:
 
 def test_new_pre_check_without_a_row_in_the_fault_table_is_reported_and_a_valid_row_is_suggested(gates: Gates) -> None:
     step = gates[KEY].step
-    extended = changed(gates, gate=(*step.gate, all_links_connected), reads=step.reads | {BASE})
+    extended = changed(gates, gate=(*step.gate, all_links_connected), base=BASE)
 
     assert list(problems(extended, ROWS)) == ["[guest.resume] resume/100 all_links_connected: no row in hazards.txt"]
     row = suggest(*untested(extended, ROWS), extended, ALL_ROWS)
@@ -47,8 +50,12 @@ def test_new_pre_check_without_a_row_in_the_fault_table_is_reported_and_a_valid_
     assert list(problems(extended, [*ROWS, row])) == []
 
 
+def without_asking(check: Check) -> Check:
+    return partial(if_polled()(lambda cluster, check: check(cluster)), check=check)
+
+
 def test_fault_injection_detects_a_pre_check_whose_facts_are_not_collected(gates: Gates) -> None:
-    found = problems(changed(gates, gate_reads=frozenset()), ROWS)
+    found = problems(changed(gates, gate=tuple(map(without_asking, gates[KEY].step.gate))), ROWS)
 
     assert any("also refuses without the last fault" in problem for problem in found)
 

@@ -127,7 +127,6 @@ class RegisterAcmeAccount(Procedure[AcmeNode]):
         step = ActionStep(
             id=f"register/{self.account}",
             title=f"register ACME account {self.account} at {self.directory} and accept the CA's terms of service",
-            reads=_READS,
             gate=(partial(cluster_health.is_pmxcfs_writable, node=premise.node),),
             act=(act,),
             done=(partial(acme.has_account, node=premise.node, account=self.account, directory=self.directory),),
@@ -179,7 +178,6 @@ class AddAcmePlugin(Procedure[AcmeNode]):
         step = ActionStep(
             id=f"plugin/{self.plugin}",
             title=f"add ACME plugin {self.plugin} for DNS challenges with the DNS API {self.api}",
-            reads=_READS,
             gate=gate,
             act=(Command(premise.node, add, _COMMAND_TIMEOUT, note=note, stdin_prompt=_DATA),),
             done=(partial(acme.has_plugin, node=premise.node, plugin=self.plugin),),
@@ -189,7 +187,6 @@ class AddAcmePlugin(Procedure[AcmeNode]):
                 ActionStep(
                     id=f"no-plugin/{self.plugin}",
                     title=f"remove ACME plugin {self.plugin}",
-                    reads=_READS,
                     gate=gate,
                     act=(
                         Command(premise.node, ("pvenode", "acme", "plugin", "remove", self.plugin), _COMMAND_TIMEOUT),
@@ -264,7 +261,6 @@ class OrderCertificate(Procedure[OrderPremise]):
         settings = ActionStep(
             id=f"settings/{self.node}",
             title=f"configure the ACME account and domains of {self.node}: {', '.join(wanted.values())}",
-            reads=_READS,
             gate=(writable, can_order),
             act=(_configure(self.node, premise.settings, wanted),),
             done=(partial(acme.has_acme_settings, node=self.node, settings=wanted),),
@@ -273,7 +269,6 @@ class OrderCertificate(Procedure[OrderPremise]):
                 ActionStep(
                     id=f"settings-back/{self.node}",
                     title=f"restore the previous ACME settings of {self.node}",
-                    reads=_READS,
                     gate=(writable,),
                     act=(_configure(self.node, wanted, premise.settings),),
                     done=(partial(acme.has_acme_settings, node=self.node, settings=premise.settings),),
@@ -285,7 +280,6 @@ class OrderCertificate(Procedure[OrderPremise]):
         order = ActionStep(
             id=f"order/{self.node}",
             title=f"order the ACME certificate and install it on {self.node}",
-            reads=self.reads,
             gate=(writable, can_order, partial(tasks.is_not_running, node=self.node, task=_TASK)),
             act=(detached.start(self.node, _TASK, command, seconds=_ORDER_SECONDS),),
             done=(

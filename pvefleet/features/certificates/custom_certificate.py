@@ -88,7 +88,6 @@ def _serve_step(step: str, title: str, command: Command, *, wanted: str, undo: A
     return ActionStep(
         id=step,
         title=title,
-        reads=_READS,
         gate=(partial(cluster_health.is_pmxcfs_writable, node=node),),
         act=(command,),
         done=(partial(checks.has_custom_certificate, node=node, wanted=wanted),),

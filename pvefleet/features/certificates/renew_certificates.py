@@ -94,7 +94,6 @@ class RenewCertificates(Procedure[RenewalPremise]):
         return ActionStep(
             id="authority",
             title="create a new cluster CA",
-            reads=self.reads,
             gate=(
                 cluster_health.all_nodes_responded,
                 *(partial(cluster_health.is_pmxcfs_writable, node=name) for name in premise.before),
@@ -114,7 +113,6 @@ class RenewCertificates(Procedure[RenewalPremise]):
         return ActionStep(
             id=f"renew/{node}",
             title=f"renew the certificate of {node}",
-            reads=self.reads,
             gate=tuple(gate),
             act=_issue_commands(node),
             done=(

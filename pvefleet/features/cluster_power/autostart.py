@@ -13,7 +13,6 @@ from pvefleet.core.formatting import listed
 from pvefleet.engine.commands import Command
 from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.engine.steps import ActionStep, Revert
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
@@ -113,7 +112,6 @@ def _step(
     return ActionStep(
         id=id,
         title=f"{verb} onboot of {listed(names)}, which HA keeps stopped",
-        reads=frozenset({GUEST_CONFIGS}),
         gate=(),
         parallel=True,
         continues_after_failure=True,

@@ -12,9 +12,6 @@ from pvefleet.engine.guard import BASE, CLUSTER_LOCK
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, VerificationStep
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.marks import GUEST_MARKS
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.cluster_power import cluster_checks
 from pvefleet.features.cluster_power.cluster_checks import BootIds
 from pvefleet.features.cluster_power.startup_order import ClusterGuest, StartGroup, describe_order, group_name
@@ -25,7 +22,6 @@ from pvefleet.features.maintenance import node_outage
 from pvefleet.model import cluster_health
 from pvefleet.model.verdict import Check
 
-OFF_READS = frozenset({GUESTS, HA, GUEST_MARKS})
 _TIMEOUT = 600.0
 _TASK_WAIT_SECONDS = 900.0
 """Seconds to wait for a task that is still running on a node."""
@@ -68,7 +64,6 @@ def shutdown_step(
         {_place(guest): guest.startup.shutdown_timeout for guest in guests},
         id=f"down/{group_name(group)}",
         title=f"shut down {_shown(group)}",
-        reads=frozenset({HA}),
         gate=gate,
         force=force,
         done=(partial(cluster_checks.guests_are_off, guests=guests, boots=boots),),
@@ -106,7 +101,6 @@ def start_step(
             partial(cluster_checks.all_nodes_respond, nodes=sorted({guest.node for guest in guests})),
             partial(cluster_checks.unmoved_guests_run_nowhere_else, starts=starts),
         ),
-        reads=guest_state.reads_for(promises),
         before=before,
         check_other_nodes=False,
         check_earlier_tasks=False,
@@ -137,7 +131,6 @@ def idle_step(boots: BootIds) -> VerificationStep:
     return VerificationStep(
         id="idle",
         title="verify that all nodes are reachable and no guest or task is running",
-        reads=OFF_READS,
         gate=idle,
         gate_timeout=_TASK_WAIT_SECONDS,
         done=idle,
@@ -163,7 +156,6 @@ def power_off_step(name: str, nodes: Sequence[str], still_on: Sequence[str], boo
     return ActionStep(
         id=f"off/{name}",
         title=f"power off {listed(nodes)}",
-        reads=OFF_READS,
         gate=(
             *all_respond,
             partial(cluster_checks.nothing_runs, nodes=still_on, boots=boots),

@@ -9,7 +9,6 @@ from functools import partial
 from pvefleet.core.formatting import listed
 from pvefleet.engine.steps import VerificationStep
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
-from pvefleet.facts.guests.room import STORAGES
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
 from pvefleet.features.guests.providers import current_providers, disk_storages, find_providers
@@ -55,7 +54,6 @@ def wait_for_storages_step(level: int, storages: Sequence[str]) -> VerificationS
     return VerificationStep(
         id=f"storages/{level}",
         title=f"wait for storage {listed(storages)} to become active",
-        reads=frozenset({STORAGES}),
         done=(partial(_are_active, names=tuple(storages)),),
         timeout=_STORAGE_TIMEOUT,
     )

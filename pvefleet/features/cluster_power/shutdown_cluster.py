@@ -269,9 +269,7 @@ class ShutdownCluster(Procedure[Premise]):
             mark = partial(shutdown_marker.mark_step, tuple(premise.boots), started, auto_start=self.auto_start)
             if guests and not premise.through:
                 # A plan checks only the gate of its first step.
-                steps.append(
-                    _done_once_off(mark(gate=guests[0].gate, reads=guests[0].reads, promises=promises), premise)
-                )
+                steps.append(_done_once_off(mark(gate=guests[0].gate, promises=promises), premise))
             else:
                 steps.append(_done_once_off(mark(), premise))
         steps += guests

@@ -15,18 +15,16 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import BASE
 from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.agent import black_box
-from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, MARKER_FILE, MAX_WAIT_HOURS, StartState
-from pvefleet.facts.section import Reads
+from pvefleet.facts.runs.last_shutdown import MARKER_FILE, MAX_WAIT_HOURS, StartState
 from pvefleet.features.cluster_power.cluster_checks import all_guests_running, all_nodes_respond
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
-from pvefleet.features.guests.steps import guest_state, start_stop
+from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.runs.last_shutdown import marked_shutdown, marker_of
 from pvefleet.model.verdict import MET, Check, Verdict, unmet
 
 _SECONDS = 15.0
-_READS = frozenset({LAST_SHUTDOWN})
 
 _HEAD = f"""\
 umask 077
@@ -74,12 +72,11 @@ def mark_step(
     *,
     auto_start: bool,
     gate: Sequence[Check] = (),
-    reads: Reads = frozenset(),
     promises: Sequence[GuestPromise] = (),
 ) -> ActionStep:
     """Return the step of a shutdown that writes the markers. Its undo withdraws them if the *guests* run again.
 
-    *gate* needs the sections *reads*. The undo also verifies *promises*.
+    The undo also verifies *promises*.
     """
     withdraw = advance_step(
         "", StartState.DONE, nodes, title="withdraw the record of the shutdown", owed=guests, promises=promises
@@ -89,7 +86,6 @@ def mark_step(
     return ActionStep(
         id="record",
         title=title,
-        reads=_READS | reads,
         gate=tuple(gate),
         parallel=True,
         act=tuple(Command(node, argv, _SECONDS, note=f"write {MARKER_FILE}") for node in nodes),
@@ -116,8 +112,6 @@ def advance_step(
     return ActionStep(
         id=f"record/{state}",
         title=title,
-        reads=_READS | guest_state.reads_for(promises),
-        gate_reads=start_stop.READS if owed else frozenset(),
         gate=(),
         parallel=True,
         act=_advance_commands(run, state, nodes),

@@ -37,7 +37,7 @@ from pvefleet.features.guests.backup import hold, standby
 from pvefleet.features.guests.comparison.unconfigured import owed_without_config
 from pvefleet.features.guests.locks.removal import unlock_command
 from pvefleet.features.guests.owed_steps import forget_starts_step, owe_starts_step
-from pvefleet.features.guests.steps import gates, guest_marks, guest_state, pending_imports, start_stop
+from pvefleet.features.guests.steps import gates, guest_marks, guest_state, pending_imports
 from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import disarm_steps, keep_in_place, keep_stopped
@@ -398,7 +398,6 @@ class StartCluster(Procedure[Premise]):
         yield VerificationStep(
             id="ceph",
             title="wait for the Ceph monitor quorum and for the OSDs to come up",
-            reads=ceph_steps.RECOVERY_READS,
             done=ceph_steps.node_return_checks(premise.ceph),
             timeout=_CEPH_TIMEOUT,
         )
@@ -437,7 +436,6 @@ class StartCluster(Procedure[Premise]):
             yield VerificationStep(
                 id="all",
                 title=f"verify that {count(len(guests), 'guest')} {'is' if len(guests) == 1 else 'are'} running again",
-                reads=start_stop.READS | guest_state.READS,
                 done=(
                     partial(cluster_checks.all_guests_running, guests=premise.guests, key=self.key),
                     partial(guest_state.guests_as_promised, promises=promises),
@@ -458,7 +456,6 @@ def _unlock_step(locked: Sequence[tuple[PlacedGuest, str]]) -> ActionStep:
     return ActionStep(
         id="unlock",
         title=f"remove the stale lock of {listed([f'{guest.label} ({lock})' for guest, lock in locked])}",
-        reads=frozenset({GUEST_MARKS}),
         gate=(),
         parallel=True,
         continues_after_failure=True,

@@ -54,7 +54,6 @@ def reconnect_steps(premise: ConfChangePremise, *, link: int, accepted: tuple[st
     is_unpublished = partial(change_checks.conf_is_written, digests=(old,))
     is_loaded = partial(local_files_match, digests=(new,), loaded=True)
     port = link_port(read(edit.text), link)
-    gate_reads = write.gate_reads | reconnect_checks.READS
     # A resumed run may find some or all nodes reconnected already.
     preconditions = (
         cluster_health.all_nodes_responded,
@@ -66,13 +65,11 @@ def reconnect_steps(premise: ConfChangePremise, *, link: int, accepted: tuple[st
         partial(reconnect_checks.risks_are_accepted, accepted=accepted),
         reconnect_checks.guests_run_on_their_owners,
     )
-    yield steps.stage_step(cancel, gate=preconditions, gate_reads=gate_reads)
+    yield steps.stage_step(cancel, gate=preconditions)
     yield steps.arm_step(cancel, gate=(change_checks.staged_conf_is_valid,))
     yield ActionStep(
         id=f"load/{version}",
         title=f"load corosync.conf version {version} from the local file on all nodes, and wait for quorum",
-        reads=write.reads,
-        gate_reads=gate_reads,
         gate=(*preconditions, partial(change_checks.rollback_is_armed, version=version, seconds=_REARM_SECONDS)),
         gate_timeout=timers.link_return,
         parallel=True,
@@ -96,7 +93,6 @@ def reconnect_steps(premise: ConfChangePremise, *, link: int, accepted: tuple[st
             ActionStep(
                 id=f"unload/{version}",
                 title="restore the previous local corosync.conf on all nodes",
-                reads=write.reads,
                 gate=(reconnect_checks.no_node_is_quorate, is_unpublished, change_checks.no_rollback_running),
                 parallel=True,
                 act=_load_commands(premise, "revert", edit.revert),
@@ -110,7 +106,6 @@ def reconnect_steps(premise: ConfChangePremise, *, link: int, accepted: tuple[st
     yield ActionStep(
         id=write.id,
         title=f"write corosync.conf version {version} to /etc/pve",
-        reads=write.reads,
         gate=(cluster_health.all_nodes_are_members, change_checks.pmxcfs_writable_on_all, is_unpublished, is_loaded),
         gate_timeout=timers.rejoin,
         # The timer may fire meanwhile: it keeps the link of a quorate node.

@@ -43,7 +43,6 @@ from pvefleet.model.verdict import MET, Verdict, unmet
 _POLL_TIMEOUT = 5.0
 _STABLE_SECONDS = 3.0
 _NO_SOURCE = "no reference corosync.conf is available: the other nodes are not quorate, or their configurations differ"
-_STEP_READS = frozenset({COROSYNC, FALLBACK})
 
 _WRITE_CONF = """\
 set -eu
@@ -223,7 +222,6 @@ class RefreshNode(Procedure[RefreshPremise]):
                 ActionStep(
                     id=f"file/{node}",
                     title=f"write the cluster's corosync.conf (version {premise.version}) on {node}",
-                    reads=_STEP_READS,
                     gate=(cluster_unchanged,),
                     act=(put,),
                     done=(has_conf,),
@@ -232,8 +230,6 @@ class RefreshNode(Procedure[RefreshPremise]):
                 ActionStep(
                     id=f"start/{node}",
                     title=f"start corosync on {node}",
-                    reads=_STEP_READS,
-                    gate_reads=frozenset({COROSYNC_START}),
                     gate=(
                         cluster_unchanged,
                         has_conf,

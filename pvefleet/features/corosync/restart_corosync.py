@@ -214,7 +214,6 @@ class RestartCorosync(Procedure[RestartPremise]):
         return ActionStep(
             id=f"restart/{node}",
             title=f"restart corosync on {node}",
-            reads=self.reads,
             # Reuse the poll that confirmed a stable cluster after the previous node as this node's gate.
             allow_cached_facts=node != premise.order[0],
             gate=(

@@ -21,8 +21,6 @@ from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.steps import ActionStep, Remedy
 from pvefleet.facts.host.health import HEALTH
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.quorum.corosync import COROSYNC, SETTINGS
 from pvefleet.facts.section import Section
 from pvefleet.features.corosync import change_checks
 from pvefleet.features.corosync import write_conf as writing
@@ -127,7 +125,6 @@ def _second_reload_step(premise: writing.ConfChangePremise, version: int) -> Act
     return ActionStep(
         id=f"reload/{version}",
         title="reload corosync again to adjust the link timers to the new token timeout",
-        reads=frozenset({COROSYNC, SETTINGS, HA}),
         gate=gate,
         gate_timeout=timers.link_return,
         act=reload,

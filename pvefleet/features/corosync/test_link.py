@@ -178,7 +178,6 @@ class TestLink(Procedure[LinkTestPremise]):
         unblock_step = ActionStep(
             id=restore,
             title=f"unblock corosync link {link} on {node}",
-            reads=self.reads,
             gate=(cluster_health.all_nodes_responded,),
             act=(unblock,),
             done=(partial(block_rule_is_removed, node=node), cluster_health.all_links_connected),
@@ -191,7 +190,6 @@ class TestLink(Procedure[LinkTestPremise]):
         block_step = ActionStep(
             id=f"drop/{node}",
             title=f"block corosync link {link} on {node} and verify that another link takes over",
-            reads=self.reads,
             gate=(
                 cluster_health.all_nodes_are_members,
                 cluster_health.all_links_connected,

@@ -23,7 +23,6 @@ from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.steps import ActionStep, OnResume, Remedy, Revert
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START
-from pvefleet.facts.section import Reads
 from pvefleet.features.corosync import change_checks, rollback_timer
 from pvefleet.features.corosync.conf_edit import with_version
 from pvefleet.features.corosync.link_edit import link_numbers
@@ -216,7 +215,6 @@ class EditSteps:
         cancel: ActionStep,
         *,
         gate: tuple[Check, ...],
-        gate_reads: Reads = frozenset(),
         cfs_locks: tuple[str, ...] = (),
     ) -> ActionStep:
         """Return the step that copies the new and the old file to every node. The later step *cancel* removes them."""
@@ -224,9 +222,7 @@ class EditSteps:
         connections = len(link_numbers(read(self.edit.text))) * (len(premise.ids) - 1)
         return ActionStep(
             id=f"stage/{version}",
-            reads=_STEP_READS,
             title=f"stage corosync.conf version {version} on all nodes: {self.edit.what}",
-            gate_reads=_DISK_SPACE_READS | gate_reads,
             gate=gate,
             # Refusing is harmless before the first edit. Between two edits, it would leave the change half done.
             gate_timeout=0.0 if self.base == premise.base else self._gate_timeout,
@@ -248,7 +244,6 @@ class EditSteps:
         min_remaining = self._rearm_seconds + _POLL_TIMEOUT + self.verify_seconds
         return ActionStep(
             id=f"arm/{version}",
-            reads=_STEP_READS,
             title=f"arm the rollback timer for corosync.conf version {version} on all nodes",
             gate=gate,
             gate_timeout=self._gate_timeout,
@@ -266,9 +261,7 @@ class EditSteps:
         is_armed = partial(change_checks.rollback_is_armed, version=version, seconds=self._rearm_seconds)
         return ActionStep(
             id=f"write/{version}",
-            reads=_STEP_READS,
             title=f"write corosync.conf version {version}: {self.edit.what}",
-            gate_reads=_DISK_SPACE_READS,
             gate=(change_checks.disk_space_on_all, *self._preconditions(links), is_armed),
             gate_timeout=self._gate_timeout,
             # Re-arm just before the write, so that the edit gets its full time however long ago the timer was armed.
@@ -300,7 +293,6 @@ class EditSteps:
         version = self.edit.version
         return ActionStep(
             id=f"cancel/{version}",
-            reads=_STEP_READS,
             title=f"cancel the rollback timer for corosync.conf version {version} on all nodes",
             gate=gate,
             gate_timeout=self._gate_timeout,
@@ -318,7 +310,6 @@ class EditSteps:
         equivalent = (self.base, digest(self.edit.revert), digest(text))
         return ActionStep(
             id=f"unwrite/{self.edit.version}",
-            reads=_STEP_READS,
             title=f"restore the previous corosync.conf as version {version}",
             gate=(
                 cluster_health.all_nodes_responded,

@@ -88,7 +88,7 @@ def failover_findings(cluster: Cluster, options: FailoverOptions) -> Iterator[Fi
         fix: Fix = _DRAIN_FIX if seen_by else ()
         yield FAILED_NODE_STILL_RUNNING.finding(name, f"{name} is still running: {sign}", fix=fix)
         return
-    proof = next((candidate for candidate in cluster.proofs if candidate.node == name), None)
+    proof = cluster.evidence_for(name)
     if proof is None:
         yield FAILED_NODE_NOT_CHECKED.finding(name, f"{name} could not be checked for signs of life")
     elif not proof.suffices and (proof.alive or not is_futile(cluster, options)):

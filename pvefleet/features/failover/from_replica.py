@@ -15,20 +15,16 @@ from pvefleet.engine import attempts
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.steps import ActionStep, Revert, Step
 from pvefleet.engine.targets import Access, Target
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.failover import takeover_checks
 from pvefleet.features.failover.decision import Relocated, Risk
 from pvefleet.features.failover.import_steps import end_imports_step, verify_replicas_step, with_rollback_after_import
 from pvefleet.features.failover.jobs import jobs_to_disable
 from pvefleet.features.failover.takeover_steps import CONFIG_DIRECTORIES, disable_jobs_step, enable_jobs_step
 from pvefleet.features.guests.needs import Needs
-from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.placement.target_node import TargetNode
 from pvefleet.features.guests.replicas.guest_age import known_since
 from pvefleet.features.guests.replicas.state import identity_doubt, replica_of
-from pvefleet.features.guests.steps import gates, guest_lanes, guest_state, start_stop
+from pvefleet.features.guests.steps import gates, guest_state, start_stop
 from pvefleet.features.guests.steps.guest_lanes import TASK_SECONDS, PlacedGuest
 from pvefleet.features.guests.steps.pending_imports import imports_into
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
@@ -41,7 +37,6 @@ from pvefleet.model.runs import detached_tasks as detached
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 _SECONDS = 30.0
-_READS = frozenset({GUESTS, *REPLICA_READS})
 
 _ROLLBACK = f"""\
 {attempts.RECORD_SUCCESS_FUNCTION}
@@ -203,8 +198,6 @@ def _rollback_step(recovery: ReplicaRecovery) -> ActionStep:
     return ActionStep(
         id=f"back/{guest.vmid}",
         title=f"roll back the disks of guest {guest.vmid} on {guest.target} to their last common snapshot",
-        reads=frozenset({ZFS, TASKS}),
-        gate_reads=_READS,
         gate=(
             partial(gates.still_owns, node=recovery.source, vmids=(guest.vmid,)),
             partial(gates.runs_nowhere_else, guests=(guest,)),
@@ -237,8 +230,6 @@ def _move_config_step(recovery: ReplicaRecovery, names: tuple[str, str]) -> Acti
     back = ActionStep(
         id=f"give/{guest.vmid}",
         title=f"move the configuration of guest {guest.vmid} back to {recovery.source}",
-        reads=frozenset({GUESTS}),
-        gate_reads=frozenset({ZFS}),
         gate=(writable, partial(takeover_checks.never_ran_on_target, guests=(guest,), lost=recovery.source)),
         act=(_move(guest.target, new, old),),
         targets=(Target(guest.vmid),),
@@ -251,8 +242,6 @@ def _move_config_step(recovery: ReplicaRecovery, names: tuple[str, str]) -> Acti
             f"move the configuration of guest {guest.vmid} from {recovery.source} to "
             f"{guest.target}, which has its replica"
         ),
-        reads=frozenset({GUESTS}),
-        gate_reads=_READS,
         gate=(
             writable,
             partial(gates.is_quorate_and_owners_agree, node=guest.target),
@@ -284,7 +273,6 @@ def _start_step(recovery: ReplicaRecovery, max_parallel: int) -> ActionStep:
         (start_stop.plain_start(place, max_parallel=max_parallel),),
         id=f"start/{guest.vmid}",
         title=f"start guest {guest.vmid} on {guest.target}",
-        reads=guest_state.READS | guest_lanes.READS,
         gate=(
             partial(gates.is_quorate_and_owners_agree, node=guest.target),
             partial(gates.no_longer_owns, node=recovery.source, vmids=(guest.vmid,)),

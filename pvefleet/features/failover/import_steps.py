@@ -11,10 +11,7 @@ from dataclasses import replace
 from functools import partial
 
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, VerificationStep
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.pending_imports import PendingImport, Role
-from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.failover import takeover_checks
 from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.guests.replicas.state import replication_time_of
@@ -56,7 +53,6 @@ def end_imports_step(
     return ActionStep(
         id=id,
         title=f"end the interrupted volume imports on {node}, which would later roll back the disks",
-        reads=frozenset({GUESTS}),
         allow_cached_facts=True,
         gate=(),
         act=(end_imports_command(node, vmids, [disk for guest in guests for disk in guest.disks]),),
@@ -103,7 +99,6 @@ def verify_replicas_step(
     return VerificationStep(
         id=id,
         title="verify that the replicas are at their planned snapshots",
-        reads=frozenset({GUESTS, ZFS, TASKS}),
         gate=(check,),
         gate_timeout=_TIMEOUT,
         done=(check,),

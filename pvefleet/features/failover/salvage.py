@@ -32,8 +32,6 @@ from pvefleet.engine.steps import ActionStep, Revert, VerificationStep
 from pvefleet.engine.targets import Target
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import Section
-from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.failover.logical_volumes import check_paths, new_paths
 from pvefleet.features.guests import rescue
 from pvefleet.features.guests.listing import selector_scope
@@ -441,12 +439,10 @@ class Salvage(Procedure[Premise]):
             yield Lane((step,))
 
     def _rename_step(self, vmid: int, volumes: tuple[SalvagedVolume, ...]) -> ActionStep:
-        reads = frozenset[Section](LOCAL_VOLUMES if volume.lvm_storage else ZFS for volume in volumes)
         threat = " to protect them from replication" if _on_zfs(volumes) else ""
         back = ActionStep(
             id=f"back/{vmid}",
             title=f"restore the names of the old disks of guest {vmid} on {self.node}",
-            reads=reads,
             gate=(partial(original_names_are_free, node=self.node, volumes=volumes),),
             act=(self._rename(vmid, volumes, back=True),),
             targets=(Target(vmid),),
@@ -457,7 +453,6 @@ class Salvage(Procedure[Premise]):
         return ActionStep(
             id=f"aside/{vmid}",
             title=f"rename the old disks of guest {vmid} on {self.node}{threat}",
-            reads=reads | {ZFS, GUESTS},
             gate=(
                 partial(gates.is_quorate_and_owners_agree, node=self.node),
                 partial(gates.no_longer_owns, node=self.node, vmids=(vmid,)),

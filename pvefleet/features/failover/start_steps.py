@@ -9,13 +9,11 @@ from pvefleet.core.advice import NextStep
 from pvefleet.engine import detached
 from pvefleet.engine.commands import REFUSED, Queued
 from pvefleet.engine.steps import ActionStep, Step, VerificationStep
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.machine_states import MACHINE_STATES
-from pvefleet.facts.runs.detached import FOLDER, TASKS
+from pvefleet.facts.runs.detached import FOLDER
 from pvefleet.features.failover import takeover_checks
 from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.failover.from_replica import promise_of
-from pvefleet.features.failover.takeover_steps import EVIDENCE_READS, PROPAGATION_SECONDS, Takeover, format_guests
+from pvefleet.features.failover.takeover_steps import PROPAGATION_SECONDS, Takeover, format_guests
 from pvefleet.features.guests.startup import Position, Wave, start_waves
 from pvefleet.features.guests.steps import guest_state, start_stop
 from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
@@ -76,7 +74,6 @@ def start_steps(guests: Sequence[Relocated], handover: Takeover) -> tuple[Step, 
         step = VerificationStep(
             id="through",
             title=f"verify that {format_guests(guests)} {'was' if len(guests) == 1 else 'were'} moved",
-            reads=frozenset({GUESTS, TASKS}),
             done=(
                 partial(takeover_checks.all_failed_over, guests=tuple(guests), lost=handover.lost, key=handover.key),
             ),
@@ -110,7 +107,6 @@ def health_step(guests: Sequence[Relocated]) -> VerificationStep:
     (step,) = guest_state.verification_step(
         promises,
         id="health",
-        reads=frozenset({MACHINE_STATES}),
         allow_cached_facts=True,
         also={clause: partial(takeover_checks.vms_running_in_qemu, guests=vms)},
         timeout=PROPAGATION_SECONDS,
@@ -148,7 +144,6 @@ def _start_step(wave: Wave[Relocated], handover: Takeover, *, verified: Sequence
         previous_owner=handover.lost,
         done=(partial(takeover_checks.starts_have_ended, guests=tuple(guests), key=handover.key),),
         settled=(proof,) if verified else (),
-        gate_reads=EVIDENCE_READS,
         parallel=True,
         watch=tuple(detached.watch_queue(node) for node in dict.fromkeys(guest.target for guest in guests)),
         timeout=timeout,

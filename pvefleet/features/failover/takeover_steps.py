@@ -18,18 +18,13 @@ from pvefleet.engine import attempts, expected_findings
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.steps import ActionStep, OnResume, Revert
 from pvefleet.engine.targets import Access, guest_targets, guests_of_jobs, resource_targets
-from pvefleet.facts.base import BASE
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.marks import GUEST_MARKS
-from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE
-from pvefleet.facts.runs.detached import FOLDER, TASKS
-from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.facts.runs.detached import FOLDER
 from pvefleet.features.failover import takeover_checks
 from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.guests.locks.removal import unlock_command
-from pvefleet.features.guests.placement.replica_fit import REPLICA_READS, reenabling_loses_no_data
+from pvefleet.features.guests.placement.replica_fit import reenabling_loses_no_data
 from pvefleet.features.guests.replicas import jobs as replication_jobs
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
@@ -93,7 +88,6 @@ def disable_jobs_step(id: str, jobs: Sequence[str], *, through: str, revert: Rev
     return ActionStep(
         id=id,
         title=f"disable {_name_jobs(jobs)}",
-        reads=frozenset({REPLICATION_CONFIG}),
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through),),
         # Disabling is always safe, because a disabled job overwrites nothing.
         allow_cached_facts=True,
@@ -120,8 +114,6 @@ def enable_jobs_step(id: str, jobs: Sequence[str], *, through: str, gate: tuple[
     return ActionStep(
         id=id,
         title=f"enable {_name_jobs(jobs)}",
-        reads=frozenset({REPLICATION_CONFIG}),
-        gate_reads=REPLICA_READS,
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *gate),
         data_checks=(partial(reenabling_loses_no_data, jobs=tuple(jobs)),),
         continues_after_failure=True,
@@ -211,7 +203,6 @@ def release_from_ha_step(
     back = ActionStep(
         id="ha/back",
         title=f"return {listed(sids)} to HA management",
-        reads=frozenset({HA}),
         gate=(writable, home),
         continues_after_failure=True,
         act=release_guests.restore_commands(handover.through, dict(released), given_up),
@@ -223,8 +214,6 @@ def release_from_ha_step(
     return ActionStep(
         id="ha/ignore",
         title=f"set the HA state of {listed(sids)} to ignored{release_guests.error_state_note(given_up)}",
-        reads=frozenset({HA, TASKS}),
-        gate_reads=EVIDENCE_READS,
         gate=(writable, partial(expected.are_confirmed_down, names=(handover.lost,))),
         act=(release_guests.ignore_command(handover.through, sids, given_up, key=handover.key),),
         targets=resource_targets(sids),
@@ -243,8 +232,6 @@ def rollback_step(node: str, guests: Sequence[Relocated], handover: Takeover) ->
     return ActionStep(
         id=f"back/{node}",
         title=f"roll back the disks of {format_guests(guests)} on {node} to their last common snapshot",
-        reads=frozenset({ZFS, TASKS}),
-        gate_reads=EVIDENCE_READS,
         gate=(
             partial(expected.are_confirmed_down, names=(handover.lost,)),
             partial(departure.is_still_offline, lost=handover.lost, since=handover.since),
@@ -280,8 +267,6 @@ def move_configs_step(guests: Sequence[Relocated], handover: Takeover) -> Action
     return ActionStep(
         id="take",
         title=f"move the configuration of {format_guests(guests)} from {handover.lost} to {', '.join(targets)}",
-        reads=frozenset({GUESTS, TASKS}),
-        gate_reads=EVIDENCE_READS,
         gate=(
             partial(expected.are_confirmed_down, names=(handover.lost,)),
             partial(departure.is_still_offline, lost=handover.lost, since=handover.since),
@@ -310,8 +295,6 @@ def _give_back_step(guests: Sequence[Relocated], handover: Takeover) -> ActionSt
     return ActionStep(
         id="take/back",
         title=f"move the configuration of {format_guests(guests)} back to {handover.lost}",
-        reads=frozenset({GUESTS}),
-        gate_reads=frozenset({ZFS, TASKS}),
         gate=(
             partial(cluster_health.is_pmxcfs_writable, node=handover.through),
             *(partial(detached_rules.is_not_running, node=node, task=name) for node, name in starts),
@@ -329,7 +312,6 @@ def unlock_step(guests: Sequence[Relocated], handover: Takeover) -> ActionStep:
     return ActionStep(
         id="unlock",
         title=f"remove the stale lock from {format_guests(guests)}",
-        reads=frozenset({BASE, GUEST_MARKS, TASKS}),
         gate=(),
         continues_after_failure=True,
         act=tuple(_unlock(guest, handover) for guest in guests),

@@ -12,22 +12,18 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.features.guest_power import checks
 from pvefleet.features.guest_power.premise import PowerGuest, Premise
 from pvefleet.features.guests.backup import hold, other_site, standby
 from pvefleet.features.guests.backup.other_site import SiteLink
 from pvefleet.features.guests.owed import held_guests
-from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.steps import gates
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 START_READS: Reads = standby.READS | {OtherCluster()}
-_INACTIVE_READS = frozenset({GUESTS, GUEST_CONFIGS})
 
 
 def held_link(cluster: Cluster, guest: Guest) -> SiteLink | None:
@@ -59,17 +55,16 @@ def with_release(start: ActionStep, guest: PowerGuest) -> tuple[ActionStep, ...]
     """Return the steps that start a guest that is held for another cluster, and then release it."""
     if guest.link is None:
         return (start,)
-    check, reads = partial(other_site.other_site_cannot_run, link=guest.link), {OtherCluster(guest.link.site)}
+    check = partial(other_site.other_site_cannot_run, link=guest.link)
     release = hold.release_step(
         guest.node,
         (guest.vmid,),
         id=f"release/{guest.vmid}",
         gate=(check,),
-        gate_reads=REPLICA_READS | reads,
         gate_timeout=start.gate_timeout,
         data_checks=(partial(hold.release_loses_no_data, node=guest.node, vmid=guest.vmid),),
     )
-    return start.with_gate(check, reads=reads), release
+    return start.with_gate(check), release
 
 
 def with_holds(cluster: Cluster, premise: Premise, stopped: Sequence[PowerGuest], site: str) -> Premise:
@@ -102,7 +97,6 @@ def hold_lane(premise: Premise, *, by: str, site: str) -> Lane:
             by=by,
             site=hold.HeldFor(site, is_stopped=is_stopped),
             # An earlier hold of a stopped guest does not count if the guest has got onboot or HA again.
-            reads=_INACTIVE_READS if is_stopped else frozenset(),
             done=(partial(_are_inactive, vmids=vmids),) if is_stopped else (),
         )
 

@@ -18,12 +18,10 @@ from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.tasks import GUEST_TASKS
-from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.guest_power import checks
 from pvefleet.features.guest_power.other_site import with_release
 from pvefleet.features.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
-from pvefleet.features.guest_power.sources.instances import GUEST_INSTANCES
 from pvefleet.features.guests.owed_steps import forget_starts_step
 from pvefleet.features.guests.startup import Position, start_waves, stop_waves
 from pvefleet.features.guests.steps import gates, guest_state, pending_imports, start_stop
@@ -37,7 +35,6 @@ from pvefleet.model.runs import detached_tasks
 from pvefleet.model.verdict import Check
 
 READS = frozenset({QUORUM, GUESTS, TASKS, GUEST_TASKS})
-_HA_READS = frozenset({HA})
 _GATE_TIMEOUT = 30.0
 """Seconds. The nodes briefly disagree about the guests' owners while any guest is created or migrated."""
 _HA_GATE_TIMEOUT = 180.0
@@ -107,7 +104,7 @@ def power_lanes(
         yield Lane((_blocked_step(blocked, action),))
     if action in (Action.START, Action.REBOOT) and len(premise.guests) > 1:
         promises = [guest.promise(running=True) for guest in premise.guests]
-        yield Lane(guest_state.verification_step(promises, reads=frozenset({QUORUM})), final=True)
+        yield Lane(guest_state.verification_step(promises), final=True)
 
 
 def shutdown_timeout(guest: PowerGuest, default: int) -> int:
@@ -176,8 +173,6 @@ class _StepBuilder:
             [start_stop.plain_start(guest.place, revocable=True)],
             id=f"{Action.START}/{guest.vmid}",
             title=title + _then_wait(delay),
-            reads=READS,
-            gate_reads=_HA_READS,
             gate=(*gate, partial(checks.is_managed_as_planned, guest=guest)),
             check_other_nodes=False,
             settled=(partial(checks.task_had_effect, guest=guest, task=guest.place.task, effect=runs),),
@@ -196,8 +191,6 @@ class _StepBuilder:
             {guest.place: timeout},
             id=f"{Action.SHUTDOWN}/{guest.vmid}",
             title=title,
-            reads=READS,
-            gate_reads=_HA_READS,
             gate=(partial(checks.is_managed_as_planned, guest=guest),),
             revocable=True,
             settled=(partial(checks.task_had_effect, guest=guest, task=guest.place.task, effect=is_off),),
@@ -220,8 +213,6 @@ class _StepBuilder:
         return ActionStep(
             id=f"{Action.STOP}/{guest.vmid}",
             title=title,
-            reads=READS,
-            gate_reads=_HA_READS,
             gate=self._queue_gate(task),
             act=(command,),
             targets=(Target(guest.vmid, _ACCESS[Action.STOP]),),
@@ -242,8 +233,6 @@ class _StepBuilder:
         return ActionStep(
             id=f"{Action.REBOOT}/{guest.vmid}",
             title=f"reboot {guest.label}{_then_wait(delay)}",
-            reads=READS | guest_state.READS | {GUEST_INSTANCES},
-            gate_reads=_HA_READS,
             gate=(
                 partial(checks.can_start_guests, node=guest.node),
                 partial(gates.runs_on, node=guest.node, vmid=guest.vmid),
@@ -265,8 +254,6 @@ class _StepBuilder:
         return ActionStep(
             id=f"{Action.RESUME}/{guest.vmid}",
             title=f"resume {guest.label}",
-            reads=READS | checks.QEMU_READS,
-            gate_reads=_HA_READS,
             gate=(*self._queue_gate(task), partial(checks.no_other_node_runs, guest=guest)),
             act=(guest.place.command(Action.RESUME.value, max_parallel=MAX_PARALLEL, revocable=True),),
             targets=(Target(guest.vmid, _ACCESS[Action.RESUME]),),
@@ -283,6 +270,7 @@ class _StepBuilder:
     def _queue_options(self, revert: Revert | None, *, stable_for: float = 0.0) -> ActionOptions:
         """Return the fields that all steps with one queued command have in common."""
         return ActionOptions(
+            base=QUORUM,
             allow_cached_facts=True,
             gate_timeout=_GATE_TIMEOUT,
             watch=(watch_queue(self.guest.node),),
@@ -314,7 +302,7 @@ class _StepBuilder:
         return ActionStep(
             id=f"{action}/{guest.vmid}",
             title=f"{title} through HA{_then_wait(delay)}",
-            reads=READS | guest_state.READS,
+            base=QUORUM,
             allow_cached_facts=True,
             gate=(
                 partial(checks.is_managed_as_planned, guest=guest),

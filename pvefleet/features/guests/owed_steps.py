@@ -9,7 +9,7 @@ from functools import partial
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.engine.commands import Command
 from pvefleet.engine.steps import ActionStep, OnResume
-from pvefleet.facts.guests.owed_starts import OWED_STARTS, RECORD
+from pvefleet.facts.guests.owed_starts import RECORD
 from pvefleet.features.guests.owed_program import LOCKS
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
@@ -89,7 +89,6 @@ def _step(
     return ActionStep(
         id=id,
         title=title,
-        reads=frozenset({OWED_STARTS}),
         gate=(partial(is_pmxcfs_writable, node=node),),
         act=(Command(node, argv, _COMMAND_TIMEOUT, note=f"update {RECORD}"),),
         done=(done,),

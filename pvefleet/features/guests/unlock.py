@@ -40,6 +40,7 @@ from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.evidence.checks import UNREACHABLE_BMC_CAUTION, needs_only_statement, needs_statement_for_bmc
+from pvefleet.model.quorum.expected_votes import offline_nodes
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 _LEFT_BEHIND = {
@@ -187,8 +188,6 @@ class RemoveLock(Procedure[Premise]):
                 ActionStep(
                     id=f"unlock/{place.vmid}",
                     title=f"remove the {premise.lock} lock from {place.label}",
-                    reads=READS,
-                    gate_reads=_EVIDENCE_READS if premise.down else frozenset(),
                     gate=(
                         partial(cluster_health.is_pmxcfs_writable, node=place.node),
                         *other_nodes,
@@ -215,7 +214,7 @@ def _newest_snapshot(conf: GuestConf | None) -> str:
 
 
 def _confirmed_down(cluster: Cluster) -> tuple[str, ...]:
-    return tuple(sorted(proof.node for proof in cluster.proofs if proof.suffices))
+    return tuple(sorted(filter(cluster.is_confirmed_down, offline_nodes(cluster))))
 
 
 def _nodes_with_unknown_tasks(cluster: Cluster, owner: str) -> list[str]:

@@ -16,8 +16,6 @@ from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate, with_resources
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import saved_states, systemd_services
@@ -30,7 +28,6 @@ from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.verdict import MET, Check, Verdict, unmet
 
 _TRANSITION_STATES = frozenset({"migrate", "relocate", "fence", "recovery"})
-_READS = frozenset({HA})
 _STEP_TIMEOUT = 120.0
 """Seconds. HA works in fixed cycles of 10 s: disarming takes about 20 s and arming about 30 s, sometimes longer."""
 _MANAGER_LOCK_TIMEOUT = 120.0
@@ -102,7 +99,6 @@ def disarm_step(
     return ActionStep(
         id="ha/disarm",
         title="disarm HA: guests keep running, fencing and recovery are suspended",
-        reads=_READS,
         gate=(members, is_ready, at_rest),
         act=tuple(act),
         done=tuple(done),
@@ -139,8 +135,6 @@ def arm_step(
     return ActionStep(
         id="ha/arm",
         title="arm HA again",
-        reads=_READS | guest_state.reads_for(promises),
-        gate_reads=frozenset({EVIDENCE}),
         gate=(is_safe_to_arm, partial(cluster_health.is_pmxcfs_writable, node=through)),
         gate_timeout=gate_timeout,
         act=act,

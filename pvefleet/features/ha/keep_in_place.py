@@ -16,7 +16,6 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate, with_resources
 from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.targets import resource_targets
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.ha.disarm_steps import armed_model
 from pvefleet.features.ha.resource_steps import IGNORED
 from pvefleet.model import cluster_health
@@ -86,7 +85,6 @@ def keep_steps(guests: Sequence[KeptGuest], *, through: str) -> Iterator[Step]:
         yield ActionStep(
             id=f"keep/{guest.sid}",
             title=f"set {guest.sid} to ignored" if guest.is_ignored else f"turn off the failback of {guest.sid}",
-            reads=frozenset({HA}),
             gate=(partial(cluster_health.is_pmxcfs_writable, node=through),),
             act=(Command(through, ("ha-manager", "set", guest.sid, *option), _TIMEOUT),),
             targets=resource_targets((guest.sid,)),

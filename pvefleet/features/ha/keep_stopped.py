@@ -14,7 +14,6 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import requested_states
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
 from pvefleet.engine.targets import resource_targets
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.ha.resource_steps import IGNORED, STARTED, STOPPED
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
@@ -58,7 +57,6 @@ def _state_step(
     return ActionStep(
         id=f"keep-stopped/{state}",
         title=title,
-        reads=frozenset({HA}),
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through),),
         act=tuple(Command(through, ("ha-manager", "set", sid, "--state", state), _TIMEOUT) for sid in sids),
         targets=resource_targets(sids),

@@ -157,7 +157,6 @@ class _ManageGuests(Procedure[Premise]):
                 through=premise.through,
                 id=self.name,
                 title=self.title(names),
-                reads=guest_state.reads_for(premise.promises),
                 settled=(*guest_state.ha_error_checks(premise.promises), *resource_steps.state_checks(premise.guests)),
                 revert=resource_steps.revert_of(premise.guests, through=premise.through, id=self.name),
                 atomic=True,

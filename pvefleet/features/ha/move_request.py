@@ -170,8 +170,6 @@ class MoveRequest:
         return ActionStep(
             id=id,
             title=f"{self.verb} {', '.join(sids)} to {node} through HA: {effect}",
-            reads=guest_state.READS,
-            gate_reads=pending_imports.STALE_IMPORT_READS,
             gate=(
                 crm_commands.crm_accepts_commands,
                 *(partial(crm_commands.resource_accepts_commands, sid=sid) for sid in sids),

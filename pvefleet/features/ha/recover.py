@@ -18,8 +18,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Revert, Step
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.locks.kinds import unlock_advice
 from pvefleet.features.guests.steps import guest_state, pending_imports
@@ -180,7 +178,7 @@ class RecoverGuest(Procedure[Premise]):
             start = _start_step(premise, None if remove_first else replace(premise.before, state=DISABLED))
             first = _remove_step(premise, start) if remove_first else _reset_step(premise, start)
             if self.way == RESTART:
-                first = first.with_gate(partial(is_guest_unlocked, vmid=premise.vmid), reads={GUEST_CONFIGS})
+                first = first.with_gate(partial(is_guest_unlocked, vmid=premise.vmid))
             yield Lane((first, start, *_verification(premise, running=True)))
 
 
@@ -213,7 +211,6 @@ def _relax_rule_steps(premise: Premise) -> tuple[Step, ...]:
             through=premise.through,
             unmanaged=rule.unmanaged,
             gate=gate,
-            gate_reads=frozenset({GUESTS}),
         )
         for rule in premise.rules
     )
@@ -236,7 +233,6 @@ def _reset_step(premise: Premise, start: ActionStep | None = None) -> ActionStep
         through=premise.through,
         id=_DISABLE_STEP_ID,
         title=title,
-        reads=guest_state.reads_for(promises),
         gate=(crm_commands.crm_accepts_commands,),
         settled=(*guest_state.promise_checks(promises), partial(is_resource_reset, sid=premise.sid)),
         revert=Revert.in_lane(start) if start else revert_of((after,), through=premise.through, id=_DISABLE_STEP_ID),

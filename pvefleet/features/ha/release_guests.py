@@ -22,7 +22,6 @@ from pvefleet.engine.comment_commands import with_comments
 from pvefleet.engine.consequences import Consequences, ResourceUpdate
 from pvefleet.engine.steps import ActionStep, OnResume, Revert
 from pvefleet.engine.targets import resource_targets
-from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.runs.detached import FOLDER
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
@@ -31,7 +30,6 @@ from pvefleet.model.verdict import MET, Verdict, blocked, unmet
 IGNORED = "ignored"
 DISABLED = "disabled"
 _ERROR = "error"
-_READS = frozenset({HA})
 _STEP_TIMEOUT = 120.0
 """Seconds. The CRM works in fixed cycles of 10 s."""
 _COMMAND_TIMEOUT = 30.0
@@ -259,7 +257,6 @@ def with_resource_ignored(
     restore_step = ActionStep(
         id=f"ha/back/{sid}",
         title=f"set HA resource {sid} back to {state}",
-        reads=_READS,
         gate=(writable,),
         act=restore_commands(through, {sid: state}, errored_resources),
         targets=resource_targets((sid,)),
@@ -270,7 +267,6 @@ def with_resource_ignored(
     ignore_step = ActionStep(
         id=f"ha/ignore/{sid}",
         title=f"set HA resource {sid} to ignored{error_state_note(errored_resources)}",
-        reads=_READS,
         gate=(writable, has_original_state),
         act=(ignore_command(through, (sid,), errored_resources),),
         targets=resource_targets((sid,)),

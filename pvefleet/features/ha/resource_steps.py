@@ -17,9 +17,6 @@ from pvefleet.engine.comment_commands import with_comment_change, with_comments
 from pvefleet.engine.consequences import Consequences, ResourceUpdate
 from pvefleet.engine.steps import ActionOptions, ActionStep, Diagnosis, Revert
 from pvefleet.engine.targets import Access, resource_targets
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.section import Reads
 from pvefleet.features.guests.steps import pending_imports
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
@@ -29,7 +26,6 @@ from pvefleet.model.runs.storage import prefer_writable
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
 
 STARTED, STOPPED, DISABLED, IGNORED = "started", "stopped", "disabled", "ignored"
-READS = frozenset({HA})
 OPTIONS = ("max_restart", "max_relocate", "failback", "group", "comment")
 """The options of a resource besides its state. Options that later versions add are preserved unchanged."""
 DEFAULTS = {"max_restart": "1", "max_relocate": "1", "failback": "1"}
@@ -187,9 +183,7 @@ def change_resources_step(
     through: str,
     id: str,
     title: str,
-    reads: Reads = frozenset(),
     gate: Sequence[Check] = (),
-    gate_reads: Reads = frozenset(),
     done: Sequence[Check] = (),
     settled: Sequence[Check] = (),
     timeout: float = 0.0,
@@ -207,9 +201,7 @@ def change_resources_step(
     return ActionStep(
         id=id,
         title=title,
-        reads=READS | reads,
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through), is_ha_not_disarmed, *no_import, *gate),
-        gate_reads=gate_reads | {GUESTS} if started else gate_reads,
         continues_after_failure=True,
         act=tuple(_commands(guests, through)),
         targets=resource_targets((guest.sid for guest in guests), Access.INTERRUPTS if stops else Access.USES),

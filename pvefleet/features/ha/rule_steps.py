@@ -15,8 +15,6 @@ from pvefleet.engine.comment_commands import with_comment_change
 from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.engine.steps import ActionStep, Revert, Step
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.section import Reads
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha.rule_settings import (
     NEGATIVE,
@@ -34,7 +32,6 @@ from pvefleet.model.ha.rules import resolve_rules
 from pvefleet.model.ha.state import HaModel
 from pvefleet.model.verdict import MET, Check, Verdict, unmet
 
-READS = frozenset({HA})
 _COMMAND_TIMEOUT = 30.0
 """The timeout of each ``ha-manager`` call, which may wait 10 s for its lock."""
 _STEP_TIMEOUT = 30.0
@@ -83,7 +80,6 @@ def change_rule_step(
     through: str,
     unmanaged: Collection[str] = (),
     gate: Sequence[Check] = (),
-    gate_reads: Reads = frozenset(),
     consequences: Consequences | None = None,
     stable_for: float = 0.0,
     atomic: bool = False,
@@ -93,7 +89,7 @@ def change_rule_step(
 
     Args:
         unmanaged: the rule's guests that are not HA resources. ``ha-manager`` rejects a rule that lists one.
-        gate: further checks, which need the sections *gate_reads*.
+        gate: further checks.
         consequences: replaces the consequences of this change alone.
     """
     group = (after or before or RuleSettings(RuleKind.GROUP, (), ())).type == RuleKind.GROUP
@@ -106,8 +102,6 @@ def change_rule_step(
     return ActionStep(
         id=f"{noun}/{name}{'/back' if is_undo else ''}",
         title=f"{verb} HA {noun} {name}{f': {describe_rule(after)}' if after else ''}",
-        reads=READS,
-        gate_reads=gate_reads,
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through), partial(has_settings, wanted=before), *gate),
         act=(with_comment_change(command, CommentOwner(noun), name, old_comment, new_comment),),
         consequences=consequences or own_consequences,

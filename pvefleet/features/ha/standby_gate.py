@@ -35,7 +35,7 @@ def with_standby_gate(step: ActionStep, observe: Callable[[Reads], Cluster], acc
         return step
     vmids = frozenset({target.vmid for target in step.targets} or started_by_armed_ha(cluster))
     check = partial(standbys_allow_start, vmids=vmids, accepted=frozenset(accepted))
-    return step.with_gate(check, reads=standby.READS)
+    return step.with_gate(check)
 
 
 def standbys_allow_start(cluster: Cluster, *, vmids: frozenset[int], accepted: frozenset[str]) -> Verdict:

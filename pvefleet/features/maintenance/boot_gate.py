@@ -50,7 +50,7 @@ def _unread_findings(node: ClusterNode, unread: Sequence[Seen[Any]]) -> Iterator
 def has_no_known_boot_failure(cluster: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
     """Check that the next boot of *node* has no certain failure that the operator has not accepted."""
     polled = cluster.responding_node(node)
-    if polled is None or not polled.sections >= READS:
+    if polled is None:
         return unmet(f"the boot configuration of {node} could not be read")
     blocking = _blocking_findings(cluster, node, accepted)
     if not blocking:
@@ -86,7 +86,6 @@ def check_step(node: str, accepted: Sequence[str]) -> VerificationStep:
     return VerificationStep(
         id=f"check-boot/{node}",
         title=f"check the next boot of {node}",
-        reads=READS,
         gate=(passes,),
         gate_timeout=_GATE_TIMEOUT,
         done=(passes,),

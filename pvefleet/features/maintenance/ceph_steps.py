@@ -2,12 +2,11 @@
 
 Usage in a procedure::
 
-    reads = … | ceph_steps.READS                         # findings and premise
     yield from ceph_steps.findings(facts, nodes)         # in findings
     Premise(…, ceph=ceph_steps.before(facts, nodes))     # a field ``ceph: CephBefore | None = None``
     ceph_steps.around(steps, premise.ceph, by=…)         # in lanes; or noout_step and release_step by themselves
-    gate=(…, *ceph_steps.may_go(node)), gate_reads=ceph_steps.READS            # of the step that takes a node down
-    settled=(…, *ceph_steps.back(premise.ceph)), reads=… | ceph_steps.BACK_READS   # of the step that awaits its return
+    gate=(…, *ceph_steps.may_go(node))                 # of the step that takes a node down
+    settled=(…, *ceph_steps.back(premise.ceph))         # of the step that awaits its return
     yield from ceph_steps.recovery(premise.ceph, node, boots)                  # before the next node's turn
 
 The owner of ``noout`` is recorded in Ceph itself. A flag that someone else has set, at any time, is never unset.
@@ -151,7 +150,6 @@ def _noout_step(node: str, by: str, done: Check, revert: Revert, *, hidden_if_do
     return ActionStep(
         id="ceph/noout",
         title="set the Ceph noout flag to prevent rebalancing while OSDs are down",
-        reads=RECOVERY_READS,
         gate=(ceph_health.is_ceph_responding,),
         act=(
             Command(node, ("ceph", "config-key", "set", NOOUT_KEY, by), _SECONDS),
@@ -187,7 +185,6 @@ def unset_noout_step(through: Sequence[str], *, when_healthy: bool = False, atom
     return ActionStep(
         id="ceph/noout-off",
         title="unset the Ceph noout flag",
-        reads=RECOVERY_READS,
         gate=(ceph_health.is_ceph_healthy if when_healthy else ceph_health.is_ceph_responding,),
         gate_timeout=_OSD_UP_TIMEOUT if when_healthy else 0.0,
         parallel=True,
@@ -246,7 +243,6 @@ def recovery_steps(
     yield VerificationStep(
         id=f"ceph/{node}",
         title=f"wait for Ceph to recover after the reboot of {node}",
-        reads=RECOVERY_READS,
         done=(partial(ceph_has_recovered, following=following),),
         timeout=_RECOVERY_TIMEOUT,
         on_resume=OnResume.TRUST_JOURNAL if may_skip_nodes else OnResume.REQUIRE,

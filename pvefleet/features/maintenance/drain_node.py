@@ -90,7 +90,7 @@ class Drain(Procedure[DrainPlan]):
             wait = node_steps.wait_for_ha_step(premise)
         else:
             # No verification follows.
-            wait = node_steps.wait_for_ha_step(premise, done=(_is_empty(premise),), reads=unplanned_guests.READS)
+            wait = node_steps.wait_for_ha_step(premise, done=(_is_empty(premise),))
         yield Lane((*first, wait))
         for stopped in premise.stops:
             if stopped.ha is None:

@@ -23,15 +23,6 @@ from pvefleet.engine.steps import (
 )
 from pvefleet.engine.targets import Target
 from pvefleet.engine.transfer_watch import migrations_from
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.marks import GUEST_MARKS
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.guests.room import ROOM
-from pvefleet.facts.guests.tasks import GUEST_TASKS
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.section import Reads
-from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.steps import gates, guest_state
 from pvefleet.features.guests.steps.diagnosis import evacuation_diagnosis
 from pvefleet.features.guests.steps.pending_imports import no_stale_import
@@ -47,8 +38,6 @@ from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Check, Verdict, first_unmet, unmet
 
-HA_READS = frozenset({HA})
-_FITS = frozenset({GUESTS, HA, ROOM, *REPLICA_READS})
 _ORDER_SECONDS = 30.0
 """The timeout of each ``ha-manager`` call, which waits up to 10 s for its lock."""
 _HA_TIMEOUT = 120.0
@@ -62,7 +51,6 @@ def maintenance_step(premise: DrainPlan, *, ended_by: ActionStep | None = None) 
     return ActionStep(
         id=f"maintenance/{node}",
         title=f"enable maintenance mode on {node}, so that HA migrates its guests away",
-        reads=HA_READS,
         gate=(
             crm_accepts_commands,
             partial(cluster_health.is_pmxcfs_writable, node=through),
@@ -70,7 +58,6 @@ def maintenance_step(premise: DrainPlan, *, ended_by: ActionStep | None = None) 
             partial(checks.is_not_leaving_maintenance, node=node),
         ),
         gate_timeout=_HA_TIMEOUT,
-        gate_reads=frozenset({GUESTS, REPLICATION, GUEST_CONFIGS}),
         act=(_order(through, "enable", pve_name),),
         consequences=maintenance_mode(node, enabled=True),
         done=(partial(checks.in_maintenance, node=node),),
@@ -101,7 +88,6 @@ def end_maintenance_step(
     return ActionStep(
         id=f"service/{node}",
         title=title or f"disable maintenance mode on {node}, so that HA migrates its guests back",
-        reads=HA_READS,
         gate=(crm_accepts_commands, partial(cluster_health.is_pmxcfs_writable, node=through)),
         act=(_order(through, "disable", pve_name),),
         consequences=maintenance_mode(node, enabled=False),
@@ -113,12 +99,11 @@ def end_maintenance_step(
     )
 
 
-def wait_for_ha_step(premise: DrainPlan, *, done: Sequence[Check] = (), reads: Reads = frozenset()) -> VerificationStep:
+def wait_for_ha_step(premise: DrainPlan, *, done: Sequence[Check] = ()) -> VerificationStep:
     """Return the step that waits until HA has moved its own guests, and until the checks *done* pass."""
     return VerificationStep(
         id=f"left/{premise.node}",
         title=f"wait until the HA guests have left {premise.node} and its watchdog is released",
-        reads=HA_READS | {GUEST_TASKS} | reads,
         done=(partial(checks.ha_guests_have_left, node=premise.node), *done),
         timeout=premise.within,
         diagnosis=evacuation_diagnosis(premise.node),
@@ -205,7 +190,6 @@ def _move_options(
     return MoveOptions(
         id=id,
         gate=gate,
-        gate_reads=_FITS,
         gate_timeout=_GATE_TIMEOUT,
         judge_result=partial(_arrived_or_rolled_back, migration=migration),
         on_resume=on_resume,
@@ -249,7 +233,6 @@ def eject_step(media: Sequence[Medium], node: str) -> ActionStep:
     return ActionStep(
         id=f"eject/{vmid}",
         title=f"eject the local ISO image {', '.join(medium.name for medium in media)} from VM {vmid}",
-        reads=frozenset({GUEST_CONFIGS}),
         gate=(partial(cluster_health.is_pmxcfs_writable, node=node),),
         act=tuple(
             Command(node, ("qm", "set", str(vmid), f"--{medium.drive}", "none,media=cdrom"), _ORDER_SECONDS)
@@ -295,8 +278,6 @@ def then_verify(
         # Each lane holds a use of its own. The last lane needs them all, so it cannot begin earlier.
         uses.append(Use(f"lane:{number}"))
         yield replace(lane, uses=(*lane.uses, uses[-1]))
-    verify = guest_state.verification_step(
-        promises, id=f"verify/{node}", reads=frozenset({GUEST_MARKS}), give_up=give_up
-    )
+    verify = guest_state.verification_step(promises, id=f"verify/{node}", give_up=give_up)
     if steps := (*before, *verify):
         yield Lane(steps, tuple(uses))

@@ -26,9 +26,6 @@ from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import ActionStep, Step, StepWithGoal
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS, migrations_from
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.marks import GUEST_MARKS
-from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
@@ -49,7 +46,6 @@ from pvefleet.features.maintenance import (
 from pvefleet.features.maintenance.ceph_steps import CephBefore
 from pvefleet.features.maintenance.drain_plan import (
     PLAN_READS,
-    READS,
     DrainPlan,
     can_be_drained,
     drain_impact,
@@ -281,7 +277,7 @@ class Reboot(Procedure[Premise]):
         steps += [_before_reboot(step, turn) for step in node_steps.migration_steps(planned)]
         for step in steps:
             if step is steps[0] or step is maintenance:
-                yield step.with_gate(capacity, reads=READS, timeout=_CAPACITY_TIMEOUT)
+                yield step.with_gate(capacity, timeout=_CAPACITY_TIMEOUT)
             else:
                 yield step
 
@@ -302,8 +298,6 @@ class Reboot(Procedure[Premise]):
         return ActionStep(
             id=f"reboot/{node}",
             title=f"reboot {node} and wait for it to rejoin the cluster",
-            reads=frozenset({HA, GUESTS, GUEST_MARKS}) | (ceph_steps.RECOVERY_READS if premise.ceph else frozenset()),
-            gate_reads=ceph_steps.READS | guest_state.READS | boot_gate.READS,
             gate=(
                 partial(next_boot.can_observe_reboot, node=node),
                 cluster_health.all_nodes_are_members,

@@ -20,13 +20,10 @@ from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.steps import ActionStep, OnResume, Remedy, Revert, VerificationStep
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS
-from pvefleet.facts.guests.tasks import GUEST_TASKS
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.ha.estimate import estimate_placement, move_findings
 from pvefleet.features.ha.forecast import OutcomeKind
 from pvefleet.features.ha.suspended_rules import SuspendedRule, is_suspended, split_comment, with_suspended
 from pvefleet.features.maintenance.checks import repeated_migration_failure
-from pvefleet.features.migration.destination import READS
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_conflicts import Constraint
@@ -34,7 +31,6 @@ from pvefleet.model.ha.rules import all_constraints
 from pvefleet.model.ha.state import HaModel
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
 
-_PLACEMENT_READS = READS | {GUEST_TASKS}
 _COMMAND_TIMEOUT = 30.0
 _STEP_TIMEOUT = 30.0
 RETURN_TIMEOUT = 1800.0
@@ -61,7 +57,6 @@ def suspend_step(
     return ActionStep(
         id=f"suspend/{node}/{rule.name}",
         title=f"suspend {rule.label}, which keeps guests from leaving {node}",
-        reads=frozenset({HA}),
         gate=gate,
         act=(command,),
         consequences=Consequences(changes_ha=partial(_with_rule, rule=rule, suspended=True)),
@@ -99,8 +94,6 @@ def restore_steps(
     restore = ActionStep(
         id=f"restore/{node}/{rule.name}",
         title=f"restore {rule.label}",
-        reads=frozenset({HA}),
-        gate_reads=_PLACEMENT_READS,
         gate=(*first_gate, *gate),
         gate_timeout=return_timeout,
         gate_transfers=ALL_MIGRATIONS,
@@ -114,7 +107,6 @@ def restore_steps(
     wait = VerificationStep(
         id=f"placed/{node}/{rule.name}",
         title=f"wait until HA has applied {rule.label}",
-        reads=_PLACEMENT_READS,
         done=(partial(_guests_are_placed, rule=rule),),
         timeout=return_timeout,
         transfers=ALL_MIGRATIONS,

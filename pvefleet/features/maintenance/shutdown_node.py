@@ -18,9 +18,6 @@ from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.transfer_watch import migrations_from
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.marks import GUEST_MARKS
-from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
@@ -121,8 +118,6 @@ class Shutdown(Procedure[DrainPlan]):
         return ActionStep(
             id=f"off/{self.node}",
             title=f"shut down {self.node}",
-            reads=frozenset({HA, GUESTS, GUEST_MARKS}),
-            gate_reads=ceph_steps.READS | guest_state.READS,
             gate=(
                 cluster_health.all_nodes_are_members,
                 cluster_health.all_links_connected,

@@ -16,9 +16,8 @@ from pvefleet.core.formatting import duration
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.steps import ActionStep, Revert
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.features.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
-from pvefleet.features.guests.steps import gates, guest_lanes, start_stop
+from pvefleet.features.guests.steps import gates, start_stop
 from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.guests.steps.pending_imports import no_import_where_ha_starts
@@ -56,7 +55,6 @@ def _shutdown_step(guest: StoppedGuest, drain: DrainPlan, *, id: str, revert: Re
         {place: timeout},
         id=id,
         title=f"shut down {place.label} gracefully (timeout {duration(timeout)})",
-        reads=guest_lanes.READS | resource_steps.READS if is_ha else guest_lanes.READS,
         gate=(partial(is_ignored_by_ha, sid=_sid(guest)),) if is_ha else (),
         gate_timeout=_HA_GATE_TIMEOUT if is_ha else 0.0,
         queue_length=len(drain.stops),
@@ -99,7 +97,6 @@ def _ha_stop_steps(guest: StoppedGuest, drain: DrainPlan, revert: Revert) -> Ite
         through=through,
         id=f"stop/{vmid}",
         title=f"set the HA state of {sid} to stopped",
-        gate_reads=frozenset({GUESTS}),
         gate=(partial(gates.still_owns, node=node, vmids=(vmid,)), partial(gates.does_not_run, node=node, vmid=vmid)),
         done=(partial(_is_not_ignored, sid=sid), partial(or_left, checks=resource_steps.settings_checks(stopped))),
         settled=(partial(or_left, checks=resource_steps.state_checks(stopped)),),
@@ -115,7 +112,6 @@ def start_step(guest: StoppedGuest, node: str, through: str) -> ActionStep:
             through=through,
             id=f"start/{guest.vmid}",
             title=f"start {_sid(guest)} {guest.name}".rstrip() + " again",
-            gate_reads=frozenset({GUESTS}),
             gate=(
                 partial(_runs_only_on_its_owner, guest=guest),
                 partial(no_import_where_ha_starts, vmids=(guest.vmid,)),
@@ -126,7 +122,6 @@ def start_step(guest: StoppedGuest, node: str, through: str) -> ActionStep:
         (start_stop.start_after_backup(place),),
         id=f"start/{guest.vmid}",
         title=f"start {place.label} again",
-        reads=guest_lanes.READS,
         gate=(partial(gates.still_owns, node=node, vmids=(guest.vmid,)),),
     )
 

@@ -34,7 +34,7 @@ def nothing_runs(cluster: Cluster, *, node: str, targets: Sequence[Collection[st
         return unmet(f"the running guests and tasks on {node} could not be read")
     if staying := _staying_guests(cluster, node):
         advice = partial(_removal_fix, node=node, vmids=staying, targets=targets)
-        return blocked(_describe(node, staying), Blocker(staying, advice, destination.READS))
+        return blocked(_describe(node, staying), Blocker(staying, advice))
     if processes.running:
         return unmet(f"guests still running on {node}: {', '.join(map(str, sorted(processes.running)))}")
     if busy:

@@ -21,7 +21,6 @@ from pvefleet.engine.reports.runs import SKIPPED, Details
 from pvefleet.engine.steps import DecisionStep, Step
 from pvefleet.facts.host.next_boot import NEXT_BOOT, NextBoot
 from pvefleet.facts.host.upgrade import UPGRADE
-from pvefleet.facts.section import Reads
 from pvefleet.features.maintenance import update_packages
 from pvefleet.features.maintenance.sources.packages import LISTS_AGE, PACKAGE_CHANGES, PACKAGES
 from pvefleet.model.cluster import Cluster
@@ -95,7 +94,6 @@ def decision_step(
     reboots: bool,
     blocked: bool = False,
     gate: Sequence[Check] = (),
-    gate_reads: Reads = frozenset(),
 ) -> DecisionStep:
     """Return the step that decides, from the new package lists, whether the *steps* of *node* are skipped.
 
@@ -109,9 +107,7 @@ def decision_step(
     return DecisionStep(
         id=f"needed/{node}",
         title=f"include {node} only if it needs an upgrade{' or a reboot' if reboots else ''}",
-        reads=frozenset({PACKAGES, UPGRADE, NEXT_BOOT}),
         gate=(known, *((partial(_needs_no_drain, node=node),) if blocked else ()), *gate),
-        gate_reads=gate_reads,
         gate_timeout=_DECISION_TIMEOUT,
         skip_if=skip,
         skips=tuple(step.id for step in steps),

@@ -31,10 +31,8 @@ from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import OnResume, Step, VerificationStep
-from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.host.services import HA_DAEMONS, SCHEDULER, UNIT_STATES, WEB_DAEMONS
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START
+from pvefleet.facts.quorum.corosync import COROSYNC
 from pvefleet.facts.section import Reads
 from pvefleet.features.corosync import restart_corosync
 from pvefleet.features.guests.steps import guest_state
@@ -157,7 +155,6 @@ class Update(Procedure[UpdatePremise]):
                 turn_steps,
                 reboots=False,
                 gate=(self._corosync_gate(turn),),
-                gate_reads=frozenset({HA, COROSYNC}),
             )
             decisions.append(decision)
             steps += turn_steps
@@ -199,8 +196,6 @@ class Update(Procedure[UpdatePremise]):
             turn.lists,
             _GATE_TIMEOUT,
             gate=gate,
-            reads=frozenset({HA}),
-            gate_reads=frozenset({COROSYNC, COROSYNC_START, GUEST_MARKS}),
             settled=(*_HEALTHY, *((qdevice.is_qdevice_voting,) if premise.qdevice else ())),
             steady=cluster_health.ring_ids,
             stable_for=premise.stable_for,
@@ -209,7 +204,6 @@ class Update(Procedure[UpdatePremise]):
         yield VerificationStep(
             id=f"services/{node}",
             title=f"wait until the services on {node} are running and HA manages its guests again",
-            reads=frozenset({HA}),
             done=(
                 partial(_services_are_active, node=node, services=turn.services),
                 partial(_lrm_has_resumed, node=node),

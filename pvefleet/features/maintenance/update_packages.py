@@ -27,13 +27,8 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.steps import ActionStep, Diagnosis
 from pvefleet.engine.transfer_watch import migrations_from
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.marks import GUEST_MARKS
-from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.host.upgrade import UPGRADE as UPGRADE_SECTION
-from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.runs.detached import FOLDER, TASKS
-from pvefleet.facts.section import Reads
 from pvefleet.features.maintenance.sources.packages import (
     BEFORE_UPGRADE,
     LIST_VERSIONS,
@@ -218,7 +213,6 @@ def apt_update_step(since: Mapping[str, int]) -> ActionStep:
     return ActionStep(
         id="lists",
         title=f"run apt-get update on {', '.join(nodes)} and simulate the upgrade",
-        reads=READS,
         gate=tuple(partial(detached_tasks.is_not_running, node=node, task=LISTS) for node in nodes),
         act=tuple(_read_lists(node, number + 1) for node, number in since.items()),
         parallel=True,
@@ -244,7 +238,6 @@ def lists_step(node: str, since: int) -> ActionStep:
     return ActionStep(
         id=f"lists/{node}",
         title=f"run apt-get update on {node}",
-        reads=frozenset({PACKAGES, TASKS}),
         gate=(partial(detached_tasks.is_not_running, node=node, task=LISTS),),
         act=(_read_lists(node, number),),
         done=(partial(_lists_are_new, node=node, number=number),),
@@ -260,8 +253,6 @@ def upgrade_step(
     gate_timeout: float,
     *,
     gate: Sequence[Check],
-    gate_reads: Reads = frozenset(),
-    reads: Reads = frozenset(),
     settled: Sequence[Check] = (),
     steady: Callable[[Cluster], Hashable] | None = None,
     stable_for: float = 0.0,
@@ -275,8 +266,6 @@ def upgrade_step(
     return ActionStep(
         id=f"upgrade/{node}",
         title=f"upgrade the packages on {node}",
-        reads=frozenset({PACKAGES, TASKS}) | reads,
-        gate_reads=gate_reads | {UPGRADE_SECTION, HA, GUESTS, GUEST_MARKS, GUEST_TASKS},
         gate=(
             partial(detached_tasks.is_not_running, node=node, task=UPGRADE),
             partial(upgrade_is_allowed, node=node),
@@ -305,7 +294,7 @@ def upgrade_step(
         watch=(detached.watch_task(node, UPGRADE),),
         timeout=_UPGRADE_SECONDS,
         expects=(*expected_findings.upgrade(node), *expects),
-        diagnosis=Diagnosis(frozenset({PACKAGES, TASKS}), partial(_partial_install_fix, node=node)),
+        diagnosis=Diagnosis(partial(_partial_install_fix, node=node)),
     )
 
 

@@ -72,7 +72,6 @@ class CreateCluster(Procedure[CreatePremise]):
                 ActionStep(
                     id=f"create/{node}",
                     title=f"create cluster {premise.cluster} on {node}",
-                    reads=frozenset({TASKS}),
                     gate=(partial(is_not_running, node=node, task=_TASK),),
                     # The start command checks again that no earlier task is still running.
                     allow_cached_facts=True,

@@ -10,9 +10,6 @@ from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.steps import ActionStep, OnResume, Revert
-from pvefleet.facts.quorum.preflight import PREFLIGHT
-from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import Section
 from pvefleet.features.corosync.rollback_timer import LOCK_FUNCTIONS
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.membership import join_checks as joining
@@ -53,7 +50,6 @@ def delnode_step(
     *,
     gate: tuple[Check, ...],
     timeout: float,
-    reads: frozenset[Section] = frozenset(),
     id: str = "",
     title: str = "",
     done: Check | None = None,
@@ -73,7 +69,6 @@ def delnode_step(
     return ActionStep(
         id=id or f"delnode/{leaving.node}",
         title=title or f"remove {leaving.node} from the corosync nodelist{counted if leaving.before else ''}",
-        reads=reads,
         gate=gate,
         gate_timeout=gate_timeout,
         allow_cached_facts=is_leftover,
@@ -109,7 +104,6 @@ def clear_stale_entry_step(
         leaving,
         id=id or f"clear/{node}",
         title=f"remove the stale nodelist entry of {node}",
-        reads=frozenset({PREFLIGHT, TASKS}),
         gate=(
             partial(detached.is_not_running, node=node, task=joining.JOIN_TASK),
             partial(joining.has_stale_entry, node=node),

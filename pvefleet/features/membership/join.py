@@ -33,7 +33,7 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import Login, Section
+from pvefleet.facts.section import Section
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.membership import join_checks as joining
 from pvefleet.features.membership import join_scripts as commands
@@ -229,7 +229,6 @@ class JoinCluster(Procedure[JoinPremise]):
         return ActionStep(
             id="keys",
             title=f"authorize the SSH keys of {listed(names)}{' and your own key' if self.login else ''} cluster-wide",
-            reads=_READS,
             gate=(partial(cluster_health.is_pmxcfs_writable, node=through),),
             allow_cached_facts=True,
             act=(commands.authorize_keys(through, [*keys.values(), *filter(None, (self.login,))]),),
@@ -247,7 +246,6 @@ class JoinCluster(Procedure[JoinPremise]):
                 ActionStep(
                     id="forget",
                     title=f"revoke the SSH keys of {listed(names)}, except for nodes that are cluster members",
-                    reads=_READS,
                     gate=(partial(cluster_health.is_pmxcfs_writable, node=through),),
                     continues_after_failure=True,
                     act=tuple(
@@ -305,7 +303,6 @@ class JoinCluster(Procedure[JoinPremise]):
         unjoin = delnode_step(
             leaving,
             title=f"remove {node} from the corosync nodelist, unless it is a working member",
-            reads=_READS,
             # If the join cost the members their quorum, restore it first. This is safe if they all see each other.
             gate=(
                 partial(joining.no_join_running, node=node),
@@ -318,7 +315,6 @@ class JoinCluster(Procedure[JoinPremise]):
         return ActionStep(
             id=f"join/{node}",
             title=f"join {node} to the cluster via {premise.through} (new total: {votes} votes, quorum: {quorum})",
-            reads=_READS,
             gate=(
                 partial(detached.is_not_running, node=node, task=JOIN_TASK),
                 partial(joining.join_prechecks_pass, joiner=newcomer.candidate, accepted=self.accepted),
@@ -357,7 +353,6 @@ class JoinCluster(Procedure[JoinPremise]):
             cfs_locks=(COROSYNC_CONF,),
             title=f"complete the join of {node}: update corosync.conf, certificates and SSH keys",
             # The node now uses the cluster's authorized_keys, so test the login again.
-            reads=_READS | {Login(node)},
             gate=(partial(joining.is_admitted, node=node),),
             allow_cached_facts=True,
             continues_after_failure=True,

@@ -197,10 +197,10 @@ def has_node_certificate(cluster: Cluster, *, node: str) -> Verdict:
 
 def login_works(cluster: Cluster, *, node: str) -> Verdict:
     """Check that a new SSH login to *node* succeeds."""
-    failures = dict(cluster.logins)
-    if node not in failures:
+    error = cluster.login_error(node)
+    if not error.is_read:
         return unmet(f"a new SSH login to {node} has not been tested")
-    return unmet(f"a new SSH login to {node} failed: {failures[node]}") if failures[node] else MET
+    return unmet(f"a new SSH login to {node} failed: {error.value}") if error.value else MET
 
 
 def keys_are_authorized(cluster: Cluster, *, node: str, through: str, keys: Collection[str]) -> Verdict:

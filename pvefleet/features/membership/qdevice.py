@@ -248,7 +248,6 @@ def _package_step(
     return ActionStep(
         id=name,
         title=title,
-        reads=_READS,
         gate=(*gate, *(partial(is_not_running, node=node, task=task) for node, task in tasks)),
         act=tuple(tasks.values()),
         done=(done,),
@@ -266,7 +265,6 @@ def _clean_step(premise: QdevicePremise) -> ActionStep:
     return ActionStep(
         id="qdevice/clean",
         title="remove the leftover configuration of a previous QDevice",
-        reads=_READS,
         gate=(
             partial(removal.is_whole_cluster_online, names=nodes),
             partial(is_not_running, node=through, task=QDEVICE_TASK),

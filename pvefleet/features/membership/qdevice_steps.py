@@ -8,7 +8,6 @@ from functools import partial
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.steps import ActionStep, Revert
-from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.membership import removal
 from pvefleet.model import cluster_health
@@ -93,7 +92,6 @@ def setup_qdevice_step(
     return ActionStep(
         id="qdevice/setup",
         title=f"set up the QDevice on {host}{'' if is_new else ' again'}{counted}",
-        reads=frozenset({TASKS}),
         gate=(
             partial(check_cluster_nodes, check=cluster_health.all_nodes_are_members),
             partial(check_cluster_nodes, check=cluster_health.all_run_same_config),

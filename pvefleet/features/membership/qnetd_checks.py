@@ -65,7 +65,7 @@ def qdevice_works(cluster: Cluster, *, address: str) -> bool:
 
 def setup_findings(cluster: Cluster, *, install: bool) -> Iterator[Finding]:
     """Yield the findings for setting up a QDevice; none if it already works. The facts must include QNETD."""
-    qnetd_facts = cluster.qnetd or _NO_FACTS
+    qnetd_facts = cluster.qnetd_server or _NO_FACTS
     if qdevice_works(cluster, address=qnetd_facts.address):
         return
     nodes, current_host = cluster_node_names(cluster), configured_qnetd_host(cluster)
@@ -112,19 +112,19 @@ def offline_node_findings(cluster: Cluster) -> Iterator[Finding]:
 def foreign_client_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding if the QNetd server has clients that use this cluster's name but are not its nodes."""
     clients = _foreign_clients(cluster)
-    if cluster.qnetd and clients:
+    if cluster.qnetd_server and clients:
         message = (
-            f"QNetd server {cluster.qnetd.address} has a client that uses the cluster name {cluster.name}, "
+            f"QNetd server {cluster.qnetd_server.address} has a client that uses the cluster name {cluster.name}, "
             "but is not a node of this cluster"
         )
-        yield QNETD_HAS_UNKNOWN_CLIENT.finding(cluster.qnetd.address, message, clients)
+        yield QNETD_HAS_UNKNOWN_CLIENT.finding(cluster.qnetd_server.address, message, clients)
 
 
 def leftover_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node with QDevice leftovers, if the cluster has no QDevice."""
     if configured_qnetd_host(cluster):
         return
-    for side in _node_states(cluster.qnetd or _NO_FACTS, cluster_node_names(cluster)):
+    for side in _node_states(cluster.qnetd_server or _NO_FACTS, cluster_node_names(cluster)):
         if _describe_leftovers(side):
             yield QDEVICE_LEFTOVERS.finding(
                 side.node, f"{side.node} still has {_describe_leftovers(side)} from a previous QDevice"
@@ -133,7 +133,7 @@ def leftover_findings(cluster: Cluster) -> Iterator[Finding]:
 
 def purge_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the blockers for uninstalling corosync-qnetd from the server."""
-    qnetd_facts = cluster.qnetd or _NO_FACTS
+    qnetd_facts = cluster.qnetd_server or _NO_FACTS
     if qnetd_facts.server is None:
         yield _no_login_finding(qnetd_facts, qnetd_facts.sides)
         return
@@ -146,7 +146,7 @@ def purge_findings(cluster: Cluster) -> Iterator[Finding]:
 def choose_login_node(cluster: Cluster) -> str:
     """Return the first cluster node that can log in to the QNetd server, or else the first cluster node."""
     nodes = cluster_node_names(cluster)
-    with_login = (side.node for side in _node_states(cluster.qnetd or _NO_FACTS, nodes) if side.server)
+    with_login = (side.node for side in _node_states(cluster.qnetd_server or _NO_FACTS, nodes) if side.server)
     return next(with_login, nodes[0] if nodes else "")
 
 
@@ -154,14 +154,14 @@ def nodes_without_package(cluster: Cluster) -> tuple[str, ...]:
     """Return the cluster nodes on which corosync-qdevice is not installed."""
     return tuple(
         side.node
-        for side in _node_states(cluster.qnetd or _NO_FACTS, cluster_node_names(cluster))
+        for side in _node_states(cluster.qnetd_server or _NO_FACTS, cluster_node_names(cluster))
         if not side.installed
     )
 
 
 def qnetd_is_running(cluster: Cluster) -> Verdict:
     """Check that corosync-qnetd is running on the server."""
-    qnetd_facts = cluster.qnetd or _NO_FACTS
+    qnetd_facts = cluster.qnetd_server or _NO_FACTS
     return (
         MET
         if qnetd_facts.server and qnetd_facts.server.runs
@@ -171,7 +171,7 @@ def qnetd_is_running(cluster: Cluster) -> Verdict:
 
 def packages_are_ready(cluster: Cluster, *, nodes: Sequence[str]) -> Verdict:
     """Check that all *nodes* have corosync-qdevice and can reach the server, and that corosync-qnetd is running."""
-    qnetd_facts = cluster.qnetd or _NO_FACTS
+    qnetd_facts = cluster.qnetd_server or _NO_FACTS
     for node in nodes:
         side = qnetd_facts.side(node)
         if side is None:
@@ -189,7 +189,7 @@ def has_no_leftovers(cluster: Cluster, *, nodes: Sequence[str], through: str, ta
     if (running and running.running) or is_qdevice_voting(restrict_to_nodelist(cluster)).met:
         return MET
     for node in nodes:
-        side = (cluster.qnetd or _NO_FACTS).side(node)
+        side = (cluster.qnetd_server or _NO_FACTS).side(node)
         if side is None:
             return unmet(f"the QDevice state of {node} could not be read")
         if _describe_leftovers(side):
@@ -218,7 +218,7 @@ def qnetd_is_unused(facts: Cluster) -> Verdict:
 
 def qnetd_is_uninstalled(cluster: Cluster) -> Verdict:
     """Check that corosync-qnetd is neither installed nor running on the server."""
-    qnetd_facts = cluster.qnetd or _NO_FACTS
+    qnetd_facts = cluster.qnetd_server or _NO_FACTS
     if qnetd_facts.server is None:
         return unmet(f"could not determine whether corosync-qnetd is installed on {qnetd_facts.address}")
     present = qnetd_facts.server.installed or qnetd_facts.server.runs

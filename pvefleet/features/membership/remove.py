@@ -28,12 +28,10 @@ from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Revert, Step
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.mentions import MENTIONS
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.section import Section
-from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.provider_findings import planned_storage_findings, running_dependents
 from pvefleet.features.guests.providers import outage_of
 from pvefleet.features.guests.replicas import last_copy
@@ -260,8 +258,6 @@ class RemoveNode(Procedure[RemovePremise]):
         return ActionStep(
             id=f"off/{node}",
             title=f"shut down {node} and verify that it is powered off",
-            reads=_EVIDENCE_READS | {GUESTS},
-            gate_reads=REPLICA_READS,
             gate=(
                 *((partial(ha_guests_have_left, node=node),) if is_drained else ()),
                 partial(removal.has_no_guests, node=node, pve_name=name),
@@ -292,16 +288,13 @@ class RemoveNode(Procedure[RemovePremise]):
 
         # The remaining nodes may still be forming their new membership when the node's power-off is confirmed.
         gate_timeout = premise.timeout if premise.is_member else 0.0
-        return delnode_step(
-            leaving, gate=gate, gate_timeout=gate_timeout, timeout=premise.timeout, reads=_EVIDENCE_READS
-        )
+        return delnode_step(leaving, gate=gate, gate_timeout=gate_timeout, timeout=premise.timeout)
 
     def _cleanup_step(self, removed: tuple[LeavingNode, ...]) -> ActionStep:
         staying, names = removed[0].staying, [leaving.pve_name for leaving in removed]
         return ActionStep(
             id="tidy",
             title=f"clean up /etc/pve for {listed(self.nodes)}: remove SSH keys and node directories without guests",
-            reads=frozenset({MENTIONS}),
             gate=(
                 *(partial(removal.is_removed_from_nodelist, pve_name=name, staying=staying) for name in names),
                 partial(removal.are_remaining_nodes_healthy, staying=staying),

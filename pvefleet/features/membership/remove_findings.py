@@ -225,15 +225,14 @@ def _offline_node_findings(
     lowered_votes = removal.expected_votes_for_removal(
         cluster, names, with_qdevice=not removal.needs_shutdown(cluster, names, dead=dead)
     )
-    proofs = {proof.node: proof for proof in cluster.proofs}
     for name in expected.offline_nodes(cluster):
         if name not in names and not lowered_votes:
             yield NODE_WOULD_MISS_CHANGE.finding(
                 name, f"{name} is offline and would not rejoin the cluster automatically after the nodelist changes"
             )
         elif not removal.are_down_or_unconfigured(cluster, names=(name,)).met and (dead or name not in names):
-            if name in proofs:
-                yield from proofs[name].findings
+            if proof := cluster.evidence_for(name):
+                yield from proof.findings
             else:
                 message = f"{name} is offline and has not been checked for signs of life"
                 yield OFFLINE_NODE_NOT_CHECKED.finding(name, message)

@@ -25,7 +25,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.detached import TASKS, UNIT
-from pvefleet.facts.section import Login, Reads
+from pvefleet.facts.section import Reads
 from pvefleet.features.access.prepare.local_key import KEYS_DIR
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.membership import kept_guests, reset_checks
@@ -197,7 +197,6 @@ class ResetNode(Procedure[ResetPremise]):
         separate_step = ActionStep(
             id=f"separate/{node}",
             title=f"remove the cluster configuration from {node}",
-            reads=_READS | {Login(node)},
             gate=(
                 partial(reset_checks.is_safe_to_reset, node=node),
                 partial(reset_checks.watchdog_released, node=node),

@@ -36,7 +36,6 @@ from pvefleet.features.guests import ha_recoveries, owed, rescue
 from pvefleet.features.guests.owed_steps import forget_failover_step
 from pvefleet.features.guests.placement.prerequisites import migration_doubts
 from pvefleet.features.guests.placement.replica_fit import (
-    REPLICA_READS,
     deletion_notes,
     keeps_unconfigured_disks,
     run_loses_no_data,
@@ -46,7 +45,7 @@ from pvefleet.features.guests.placement.transfer_fit import transfer_findings
 from pvefleet.features.guests.provider_findings import guest_stop_findings
 from pvefleet.features.guests.replicas import last_copy
 from pvefleet.features.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
-from pvefleet.features.guests.steps import gates, guest_lanes, guest_marks, guest_state, power_tasks
+from pvefleet.features.guests.steps import gates, guest_marks, guest_state, power_tasks
 from pvefleet.features.guests.steps.copy_estimate import estimate_promised
 from pvefleet.features.guests.steps.diagnosis import migration_diagnosis
 from pvefleet.features.guests.steps.downtime import impact_line, migration_impact
@@ -61,7 +60,6 @@ from pvefleet.features.migration.destination import PLAN_READS, Migration, Migra
 from pvefleet.features.migration.guest_remedies import migration_hint
 from pvefleet.features.migration.plan import MigrationPlan, migration_plan
 from pvefleet.features.migration.steps import (
-    TARGET_READS,
     MoveOptions,
     clear_step,
     job_place,
@@ -338,7 +336,7 @@ class _MigrationProcedure(Procedure[Premise]):
         if guest.replicating and self._updates_replica(guest):
             yield wait_for_runs_step(job_place(guest), since=guest.last_started, timeout=guest.within)
         for step in self._before(guest):
-            yield step.with_gate(*target_gate(guest), reads=TARGET_READS)
+            yield step.with_gate(*target_gate(guest))
 
     def _before(self, guest: Migration) -> Iterator[ActionStep]:
         """Yield the steps before the move: remove blocking images, and update the replica on the target."""
@@ -348,10 +346,10 @@ class _MigrationProcedure(Procedure[Premise]):
             return
         run = partial(run_job_step, job_place(guest), since=guest.last_started, timeout=guest.within)
         if guest.off:
-            yield enable_step(guest.job, through=guest.source, gate=self._nothing_lost(guest), reads=REPLICA_READS)
+            yield enable_step(guest.job, through=guest.source, gate=self._nothing_lost(guest))
             yield run()
         else:
-            yield run(gate=self._nothing_lost(guest), gate_reads=REPLICA_READS)
+            yield run(gate=self._nothing_lost(guest))
 
     def _nothing_lost(self, guest: Migration) -> tuple[Check, ...]:
         """Return the gates that protect unreplicated data on the target. A migration runs even a disabled job."""
@@ -390,8 +388,6 @@ class _MigrationProcedure(Procedure[Premise]):
         return ActionStep(
             id=extra.id or f"move/{guest.vmid}",
             title=f"migrate {TYPE_LABELS[guest.type]} {guest.vmid} from {guest.source} to {guest.target}",
-            reads=guest_state.READS | guest_lanes.READS,
-            gate_reads=REPLICA_READS | TARGET_READS | extra.gate_reads,
             gate=(
                 partial(gates.is_quorate_and_owners_agree, node=guest.target),
                 *self._nothing_lost(guest),

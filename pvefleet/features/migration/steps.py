@@ -8,14 +8,10 @@ from functools import partial
 from pvefleet.engine.commands import Command
 from pvefleet.engine.steps import ActionStep, OnResume, Revert
 from pvefleet.engine.targets import Target
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.section import Reads, Section
-from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.failover import salvage
 from pvefleet.features.guests.placement.volume_fit import image_removal_argv, is_image_volume_id, volumes_are_absent
 from pvefleet.features.guests.steps import gates, guest_marks, guest_state
-from pvefleet.features.guests.steps.pending_imports import STALE_IMPORT_READS, no_stale_import
+from pvefleet.features.guests.steps.pending_imports import no_stale_import
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.migration.destination import Migration
 from pvefleet.features.replication.steps import COMMAND_TIMEOUT, STEP_TIMEOUT
@@ -55,23 +51,18 @@ def promise_of(guest: Migration) -> GuestPromise:
     return GuestPromise(guest.vmid, guest.type, guest.running, guest.target)
 
 
-TARGET_READS = STALE_IMPORT_READS | {GUESTS}
-"""The sections that :func:`target_gate` needs."""
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MoveOptions:
     """How a migration differs if it is part of another procedure, such as a drain.
 
     Attributes:
         id: replaces the step's ID.
-        gate, gate_reads: further checks, and the sections that they need.
+        gate: further checks.
         judge_result: evaluates the checks of the migration's result.
     """
 
     id: str = ""
     gate: tuple[Check, ...] = ()
-    gate_reads: Reads = frozenset()
     gate_timeout: float = 600.0
     judge_result: CheckWrapper | None = None
     on_resume: OnResume = OnResume.REQUIRE
@@ -90,18 +81,14 @@ def clear_step(guest: Migration) -> ActionStep:
     """Return the step that removes the old cloud-init images that would block the migration."""
     volumes = tuple(filter(is_image_volume_id, guest.in_the_way))
     datasets = tuple(image for image in guest.in_the_way if image not in volumes)
-    reads: set[Section] = set()
     done: list[Check] = []
     if datasets:
-        reads.add(ZFS)
         done.append(partial(salvage.datasets_are_absent, node=guest.target, datasets=datasets))
     if volumes:
-        reads.add(LOCAL_VOLUMES)
         done.append(partial(volumes_are_absent, node=guest.target, volumes=volumes))
     return ActionStep(
         id=f"clear/{guest.vmid}",
         title=f"remove the old cloud-init image of guest {guest.vmid} on {guest.target}",
-        reads=frozenset(reads),
         gate=(),
         continues_after_failure=True,
         act=tuple(Command(guest.target, image_removal_argv(image), COMMAND_TIMEOUT) for image in guest.in_the_way),

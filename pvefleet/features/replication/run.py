@@ -23,7 +23,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.transfers import TransferKind
 from pvefleet.facts.host.services import UNIT_STATES
 from pvefleet.facts.pve.node_logins import REPLICATION
-from pvefleet.facts.section import Reads, Section
+from pvefleet.facts.section import Section
 from pvefleet.features.guests.placement import transfer_fit
 from pvefleet.features.guests.placement.prerequisites import job_storage_obstacles
 from pvefleet.features.guests.placement.replica_fit import (
@@ -37,7 +37,7 @@ from pvefleet.features.guests.replicas import jobs as replication_jobs
 from pvefleet.features.guests.steps.copy_estimate import estimate_replication
 from pvefleet.features.guests.steps.diagnosis import replication_diagnosis
 from pvefleet.features.replication import run_checks
-from pvefleet.features.replication.steps import COMMAND_TIMEOUT, READS
+from pvefleet.features.replication.steps import COMMAND_TIMEOUT
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import JobPlace, ReplicationView, effective_target
@@ -150,21 +150,17 @@ def run_job_step(
     timeout: float,
     id_prefix: str = "",
     gate: Sequence[Check] = (),
-    gate_reads: Reads = frozenset(),
     needed_for: Check | None = None,
-    reads: Reads = frozenset(),
 ) -> ActionStep:
     """Return the step that triggers a job on its guest's node. On any other node, the command silently does nothing.
 
     *since* is the start of the job's last run as a Unix timestamp. The step fails after *timeout* seconds without
-    progress. With *needed_for*, a check that needs the sections *reads*, the job runs only if that check fails.
+    progress. With *needed_for*, the job runs only if that check fails.
     """
     succeeded = partial(run_checks.run_has_succeeded, place=place, since=since)
     return ActionStep(
         id=f"{id_prefix}run/{place.job}",
         title=f"replicate guest {place.guest} from {place.owner} to {place.target}",
-        reads=READS | reads,
-        gate_reads=gate_reads,
         gate=(partial(cluster_health.is_pmxcfs_writable, node=place.owner), *gate),
         act=(Command(place.owner, ("pvesr", "schedule-now", place.job), COMMAND_TIMEOUT),),
         targets=job_targets(place.job),
@@ -184,7 +180,6 @@ def wait_for_runs_step(place: JobPlace, *, since: int, timeout: float) -> Verifi
     return VerificationStep(
         id=f"wait/{place.job}",
         title=f"wait for the current replication of guest {place.guest} on {place.owner}",
-        reads=READS,
         done=(partial(run_checks.earlier_runs_have_ended, place=place, since=since),),
         timeout=timeout,
         transfers=Transfers(TransferKind.REPLICATION, place.owner, (place.guest,)),

@@ -20,9 +20,7 @@ from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.engine.targets import Access, Target, job_targets
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.section import Section
-from pvefleet.features.guests.placement.replica_fit import REPLICA_READS, enabling_loses_no_data
+from pvefleet.features.guests.placement.replica_fit import enabling_loses_no_data
 from pvefleet.features.guests.replicas import jobs as replication_jobs
 from pvefleet.features.guests.replicas import last_copy
 from pvefleet.features.guests.replicas.jobs import JobSettings
@@ -31,7 +29,6 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import effective_target
 from pvefleet.model.verdict import MET, Check, Verdict, first_unmet
 
-READS = frozenset({REPLICATION})
 COMMAND_TIMEOUT = 30.0
 """Timeout of ``pvesr``. It takes a second, and waits up to ten more if another process is writing the file."""
 STEP_TIMEOUT = 20.0
@@ -100,21 +97,18 @@ def _step(
     *,
     through: str,
     gate: tuple[Check, ...] = (),
-    reads: frozenset[Section] = frozenset(),
     revert: Revert | None = None,
     expects: tuple[Expected, ...] = (),
     comments: tuple[str, str] = ("", ""),
 ) -> ActionStep:
     """Return a step that runs one ``pvesr`` command on a quorate node. *argv* starts with the verb and the job.
 
-    *reads* are the sections that *gate* needs. *comments* are those of the job before and after the command.
+    *comments* are those of the job before and after the command.
     """
     command = Command(through, ("pvesr", *argv), COMMAND_TIMEOUT)
     return ActionStep(
         id=step_id,
         title=title,
-        reads=READS,
-        gate_reads=reads,
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *gate),
         act=(with_comment_change(command, CommentOwner.JOB, argv[1], *comments),),
         targets=targets,
@@ -128,7 +122,7 @@ def _step(
 
 def disable_step(job: str, *, through: str) -> ActionStep:
     """Return the step that disables a job. Its undo enables the job if that loses no data."""
-    undo = enable_step(job, through=through, gate=(partial(enabling_loses_no_data, job=job),), reads=REPLICA_READS)
+    undo = enable_step(job, through=through, gate=(partial(enabling_loses_no_data, job=job),))
     return _step(
         f"disable/{job}",
         f"disable replication job {job}",
@@ -146,7 +140,6 @@ def enable_step(
     *,
     through: str,
     gate: tuple[Check, ...] = (),
-    reads: frozenset[Section] = frozenset(),
     revert: Revert | None = None,
 ) -> ActionStep:
     """Return the step that enables a job. Its next run makes the target an exact copy of the source.
@@ -163,7 +156,6 @@ def enable_step(
         job_targets(job),
         through=through,
         gate=gate,
-        reads=reads,
         revert=revert,
     )
 
@@ -204,7 +196,6 @@ def update_step(
         job_targets(job, Access.DISCARDS, Access.CREATES),
         through=through,
         gate=undo_gate,
-        reads=REPLICA_READS if undo_gate else frozenset(),
         comments=(after.comment, before.comment),
     )
     return _step(
@@ -215,7 +206,6 @@ def update_step(
         job_targets(job, Access.DISCARDS, Access.CREATES),
         through=through,
         gate=gate,
-        reads=REPLICA_READS if gate else frozenset(),
         comments=(before.comment, after.comment),
         revert=Revert.on_undo(undo),
     )
@@ -257,8 +247,6 @@ def delete_step(
     return ActionStep(
         id=step_id or f"delete/{ids[0]}",
         title=f"remove replication {'job' if len(ids) == 1 else 'jobs'} {listed(ids)}{_TITLE_SUFFIXES[mode]}",
-        reads=READS,
-        gate_reads=REPLICA_READS if mode is RemovalMode.DELETE else frozenset(),
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *last_copy_gate, *gate),
         continues_after_failure=True,
         act=tuple(act),

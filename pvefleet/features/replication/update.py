@@ -241,5 +241,5 @@ class EnableJob(_ChangeJob):
             place = JobPlace(self.job, premise.source, premise.target)
             gate = (partial(run_loses_no_data, copy=place, accepted=self.accepted),)
             revert = Revert.on_undo(disable_step(self.job, through=premise.through))
-            step = enable_step(self.job, through=premise.through, gate=gate, reads=REPLICA_READS, revert=revert)
+            step = enable_step(self.job, through=premise.through, gate=gate, revert=revert)
             yield Lane((step,))

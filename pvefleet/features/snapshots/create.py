@@ -21,7 +21,7 @@ from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import ActionStep
 from pvefleet.engine.targets import Target
-from pvefleet.facts.base import QUORUM
+from pvefleet.facts.base import NO_BASE, QUORUM
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -215,7 +215,7 @@ class CreateSnapshots(Procedure[Premise]):
         return ActionStep(
             id=f"create/{vmid}",
             title=f"take snapshot {name} of {place.label}{' with RAM' if ram else ''}",
-            reads=READS,
+            base=NO_BASE,
             # The task checks the guest's lock again on the node, and starts only when its turn in the queue comes.
             allow_cached_facts=True,
             gate=(partial(is_blocked, reason=blocked),) if blocked else gate,

@@ -25,12 +25,12 @@ from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.steps import ActionStep, OnResume
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import Transfers
-from pvefleet.facts.base import QUORUM
+from pvefleet.facts.base import NO_BASE, QUORUM
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.transfers import TransferKind
-from pvefleet.facts.section import Reads, Section
+from pvefleet.facts.section import Section
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
@@ -413,7 +413,6 @@ def deletion_steps(
             wait=wait,
             max_parallel=max_parallel,
             gate=gate,
-            gate_reads=frozenset({ZFS_REFERENCES} if rechecked else ()),
             blocked=planned.unchecked,
         )
     for name, reason in planned.held:
@@ -435,7 +434,6 @@ def replication_step(job: JobToRun, *, id_prefix: str = "") -> ActionStep:
         timeout=job.within,
         id_prefix=id_prefix,
         needed_for=partial(snapshot_disks.job_has_replicated, place=job.place),
-        reads=frozenset({ZFS, GUEST_CONFIGS}),
     )
 
 
@@ -448,7 +446,6 @@ def deletion_step(
     wait: float,
     max_parallel: int,
     gate: Sequence[Check] = (),
-    gate_reads: Reads = frozenset(),
     blocked: str = "",
 ) -> ActionStep:
     """Return a step that deletes a snapshot. *force* bypasses Proxmox VE's checks.
@@ -461,10 +458,9 @@ def deletion_step(
     return ActionStep(
         id=f"delete/{vmid}/{name}",
         title=f"{'force-delete' if force else 'delete'} snapshot {name} of {place.label}",
-        reads=READS,
+        base=NO_BASE,
         # Locks and tasks are checked again on the node, and the task starts only when its turn in the queue comes.
         allow_cached_facts=True,
-        gate_reads=gate_reads,
         gate=(partial(is_blocked, reason=blocked),) if blocked else (*own_gate, *gate),
         gate_timeout=wait,
         act=(unlock_command, queue_deletion(place, name, force=force, jobs=jobs, max_parallel=max_parallel)),

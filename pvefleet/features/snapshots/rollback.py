@@ -27,6 +27,7 @@ from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.steps import ActionStep, OnResume
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import Transfers
+from pvefleet.facts.base import NO_BASE
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
@@ -242,7 +243,7 @@ class RollbackGuest(Procedure[Premise]):
         )
         # Wait for the guest before HA starts to ignore it, not afterwards.
         is_rollback = first is roll_back
-        first = first.with_gate(self._is_free(premise), reads=READS, timeout=self.wait)
+        first = first.with_gate(self._is_free(premise), timeout=self.wait)
         if not is_rollback:
             first = _with_reference_gate(first, premise)
         yield Lane((first, *others, *guest_state.verification_step(premise.promises)))
@@ -277,7 +278,7 @@ class RollbackGuest(Procedure[Premise]):
         return ActionStep(
             id=f"rollback/{vmid}",
             title=f"roll back {place.label} to snapshot {self.snapshot}",
-            reads=READS,
+            base=NO_BASE,
             gate=(
                 self._is_free(premise),
                 partial(guest_marks.has_snapshot, node=node, vmid=vmid, name=self.snapshot, existed=True),
@@ -328,7 +329,7 @@ def _with_reference_gate(step: ActionStep, premise: Premise) -> ActionStep:
     if not premise.points:
         return step
     check = partial(references.has_no_newer_references, node=premise.place.node, points=premise.points)
-    return step.with_gate(check, reads={ZFS_REFERENCES})
+    return step.with_gate(check)
 
 
 def _promises(cluster: Cluster, after_rollback: GuestPromise, requested_state: str) -> tuple[GuestPromise, ...]:

@@ -116,7 +116,7 @@ def _site_findings(cluster: Cluster, site: str, links: dict[SiteGuest, SiteLink]
         guest: [other for other in other_site.counterparts(cluster, link) if other.is_active]
         for guest, link in links.items()
     }
-    if other_facts := other_site.site_facts(cluster, site):
+    if other_facts := cluster.other_cluster(site):
         twice = ((guest, other) for guest, others in active.items() if guest.is_active for other in others)
         yield from standby.both_sites_findings(
             cluster, (standby.pair_of(cluster, guest, other_facts, other) for guest, other in twice)
@@ -144,7 +144,7 @@ def _kind(guest: SiteGuest, *, is_active_there: bool) -> Kind:
 
 def _site_state(cluster: Cluster, site: str) -> tuple[str, str]:
     """Return a line about the other cluster, and why its guests are unknown although it is not silent."""
-    other = other_site.site_facts(cluster, site)
+    other = cluster.other_cluster(site)
     if other is None:
         return f"{site} was not checked, because it is not in hosts.toml", ""
     if all(map(is_unpinned, other.nodes)):

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from pvefleet.facts.agent.black_box import LastSeen
 from pvefleet.facts.agent.boot_records import BOOT_RECORDS
 from pvefleet.facts.cluster_facts import NodeFacts
-from pvefleet.facts.guests.room import ROOM, DeviceMapping, HostResources
+from pvefleet.facts.guests.room import HOST_RESOURCES, DeviceMapping, HostResources
 from pvefleet.facts.host.firewall import FIREWALL, Firewall
 from pvefleet.facts.host.network import NETWORK, NetworkFiles
 from pvefleet.facts.host.next_boot import NEXT_BOOT, NextBoot
@@ -30,27 +30,27 @@ class NodeHost(NodeFacts):
     @property
     def hardware(self) -> Seen[HostResources]:
         """The memory, CPUs and bridges."""
-        return self[ROOM].machinery
+        return self[HOST_RESOURCES].machinery
 
     @property
     def device_mappings(self) -> Seen[tuple[DeviceMapping, ...]]:
         """The resource mappings in the node's copy of /etc/pve. Their nodes have their names in the cluster."""
-        return self[ROOM].mappings
+        return self[HOST_RESOURCES].mappings
 
     @property
     def qemu_versions(self) -> Seen[Qemu]:
         """The installed QEMU version, and the machine version of each running VM."""
-        return self[ROOM].qemu
+        return self[HOST_RESOURCES].qemu
 
     @property
     def local_files(self) -> Seen[LocalFiles]:
         """The ISO images and snippets on the local storages."""
-        return self[ROOM].files
+        return self[HOST_RESOURCES].files
 
     @property
     def host_paths(self) -> Seen[Mapping[str, bool]]:
         """Whether each path that a container mounts exists here."""
-        return self[ROOM].host_paths
+        return self[HOST_RESOURCES].host_paths
 
     @property
     def published_usage(self) -> Seen[Statistics]:

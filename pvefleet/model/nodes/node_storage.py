@@ -26,7 +26,7 @@ class NodeStorage(NodeFacts):
     @property
     def storage_states(self) -> Seen[tuple[StorageStatus, ...]]:
         """The state and the usage of each storage on this node."""
-        return self[ROOM if ROOM in self.sections else STORAGES].storages
+        return self[STORAGES].storages
 
     @property
     def probed_storage_states(self) -> Seen[tuple[StorageStatus, ...]]:

@@ -14,7 +14,10 @@ from pvefleet.core.findings.expected import (
     OFFLINE_NODE_NOT_CHECKED,
 )
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.demand import ask
+from pvefleet.facts.quorum.corosync import SETTINGS
 from pvefleet.model import cluster_health
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import membership, newest_corosync_conf
 from pvefleet.model.quorum import votes
 from pvefleet.model.quorum.qdevice import configured_qdevice_votes
@@ -40,7 +43,7 @@ def main_quorum_status(facts: ClusterFacts) -> QuorumStatus | None:
     return next((node.quorum.or_none for node in facts.responding_nodes if node.name in viewers), None)
 
 
-def expected_votes_findings(facts: ClusterFacts, wanted: int) -> Iterator[Finding]:
+def expected_votes_findings(facts: Cluster, wanted: int) -> Iterator[Finding]:
     """Yield the pre-check findings for setting expected votes to *wanted*. Requires evidence for each offline node."""
     subject = facts.cluster or "cluster"
     status = main_quorum_status(facts)
@@ -49,9 +52,8 @@ def expected_votes_findings(facts: ClusterFacts, wanted: int) -> Iterator[Findin
         return
     if len(membership(facts).partitions) > 1:
         yield MEMBERSHIPS_DIFFER.finding(subject, "the reachable nodes report different corosync memberships")
-    proofs = {proof.node: proof for proof in facts.proofs}
     for name in offline_nodes(facts):
-        proof = proofs.get(name)
+        proof = facts.evidence_for(name)
         if proof is None:
             yield OFFLINE_NODE_NOT_CHECKED.finding(name, f"{name} is offline and was not checked for signs of life")
         elif not proof.suffices:
@@ -74,11 +76,10 @@ def has_exact_members(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
     return unmet(f"the corosync membership has changed and is now {', '.join(current) or 'empty'}")
 
 
-def are_confirmed_down(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
+def are_confirmed_down(facts: Cluster, *, names: Sequence[str]) -> Verdict:
     """Check that every node in *names* is still confirmed down."""
-    proofs = {proof.node: proof for proof in facts.proofs}
     for name in names:
-        proof = proofs.get(name)
+        proof = facts.evidence_for(name)
         if proof is None or not proof.suffices:
             reason = proof.findings[0].message if proof and proof.findings else "it was not checked for signs of life"
             return unmet(f"{name} is not confirmed down: {reason}")
@@ -111,6 +112,7 @@ def qdevice_has_votes(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
 
     The quorum status does not show this once a peer has joined, but corosync-qdevice still refuses to start.
     """
+    ask(SETTINGS)
     if configured_votes(facts) == sum(peer.votes for peer in membership(facts).peers):
         return MET
     for node in facts.nodes:

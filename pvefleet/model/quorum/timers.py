@@ -24,6 +24,8 @@ from parsers.corosync_cmapctl import CmapDump
 from parsers.corosync_conf import NAME, CorosyncConf, Section
 from parsers.errors import ParseError
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.demand import ask
+from pvefleet.facts.quorum.corosync import SETTINGS
 from pvefleet.model.membership import newest_corosync_conf
 from pvefleet.model.quorum.totem import LinkTimers, Timers, TotemTimers
 from pvefleet.model.verdict import MET, Verdict, unmet
@@ -216,6 +218,7 @@ def cluster_timers(facts: ClusterFacts) -> Timers | None:
 
 def are_link_timers_current(facts: ClusterFacts) -> Verdict:
     """Check that every node runs the knet link timers that follow from its configuration."""
+    ask(SETTINGS)
     for node in facts.nodes:
         conf, cmap = node.conf_running_file.or_none, node.cmap.or_none
         effective = running_timers(cmap) if cmap else None

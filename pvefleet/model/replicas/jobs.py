@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any
@@ -12,8 +12,9 @@ from parsers.guest_conf import GuestConf
 from parsers.replication_cfg import ReplicationJob
 from parsers.replication_state import ReplicationState
 from parsers.storage_cfg import Storage
-from pvefleet.core.storage.types import with_reported_sharing
+from pvefleet.core.storage.types import is_sharing_unknown, with_reported_sharing
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION, HeldSnapshot, JobsFile, NodeZone
 from pvefleet.facts.guests.room import ROOM
@@ -201,11 +202,12 @@ def _configs(ordered: tuple[NodeFacts, ...]) -> Mapping[int, GuestConf]:
     return found
 
 
-def storages_by_id(facts: ClusterFacts, storages: Iterable[Storage]) -> Mapping[str, Storage]:
+def storages_by_id(facts: ClusterFacts, storages: Sequence[Storage]) -> Mapping[str, Storage]:
     """Return *storages* by ID. ROOM or PLUGIN_SHARING also shows whether a third-party storage is shared."""
-    rooms = filter(None, (node[ROOM] for node in facts.responding_nodes if ROOM in node.sections))
-    asked = filter(None, (node.get(PLUGIN_SHARING) for node in facts.responding_nodes))
-    answers = (*(room.sharing for room in rooms), *(seen.or_none for seen in asked))
+    with if_polled():
+        answers = [node[ROOM].sharing for node in facts.responding_nodes if ROOM in node.sections]
+    if not any(answers) and any(map(is_sharing_unknown, storages)):
+        answers = [node[PLUGIN_SHARING].or_none for node in facts.responding_nodes]
     sharing: Mapping[str, bool] = next(filter(None, answers), {})
     return {storage.id: with_reported_sharing(storage, sharing) for storage in storages}
 

@@ -13,6 +13,7 @@ from pvefleet.core.errors import Refused, Unreachable
 from pvefleet.core.evidence import Evidence, ProbeMethod, ProbeResult, ProbeSign, Vantage
 from pvefleet.core.evidence_level import Level
 from pvefleet.engine import planning, runs
+from pvefleet.engine.demands import poll_for
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
@@ -152,7 +153,7 @@ def test_guest_unlock_gate_closes_if_the_dead_node_shows_a_sign_of_life(tmp_path
 
     stage.proofs = (make_proof("pve03", suffices=False, alive=True),)
 
-    verdicts = [check(site.observe(step.reads | step.gate_reads)) for check in step.gate]
+    verdicts = [check(poll_for(site.observe, step.gate)) for check in step.gate]
     assert [verdict.why for verdict in verdicts if not verdict.met] == ["the task list of pve03 could not be read"]
 
 

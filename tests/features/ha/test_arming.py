@@ -15,6 +15,7 @@ from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.evidence import Proof
 from pvefleet.core.evidence_level import Level
 from pvefleet.engine import planning, runs
+from pvefleet.engine.demands import reads_of
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE
@@ -77,10 +78,12 @@ def test_arming_ha_is_safe_only_with_quorum_and_every_node_healthy_or_confirmed_
 
 
 def test_ha_arm_and_the_end_of_a_temporary_disarm_use_the_same_gate() -> None:
+    world = World(3)
+    world.kill("pve03")
     standalone_step, final_step = disarm_steps.arm_step("pve01"), disarm_steps.with_ha_disarmed((), through="pve01")[-1]
     for step in (standalone_step, final_step):
         assert [check_name(check) for check in step.gate] == ["is_safe_to_arm", "is_pmxcfs_writable"]
-        assert EVIDENCE in step.gate_reads
+        assert EVIDENCE in reads_of(step.gate, world.facts())
 
 
 def plan_arming(stage: Stage, procedure: ArmHa) -> planning.Planned:

@@ -9,6 +9,7 @@ import pytest
 
 from parsers import ha_resources_cfg
 from pvefleet.engine.commands import REFUSED
+from pvefleet.engine.demands import poll_for
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.pve.ha import HA
@@ -117,6 +118,6 @@ def test_stopped_guest_is_not_started_again_while_another_node_runs_it(vmid: int
         StoppedGuest(vmid, "qemu", "", settings_of(resource) if vmid == resource.vmid else None), "pve02", "pve01"
     )
 
-    facts = world.facts(*READS, *step.reads, *step.gate_reads)
+    facts = poll_for(lambda reads: world.facts(*reads), step.gate)
 
     assert f"guest {vmid} is running on pve03" in {check(facts).why for check in step.gate}

@@ -19,7 +19,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.replicas.jobs import job_is_disabled, job_is_enabled
-from pvefleet.features.replication.steps import READS, disable_step, enable_step
+from pvefleet.features.replication.steps import disable_step, enable_step
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import make_storage_world
@@ -40,7 +40,7 @@ class Pause(Procedure[Premise]):
     """A procedure that disables a replication job temporarily and then enables it again."""
 
     name: ClassVar[str] = "test.pause"
-    reads: ClassVar[frozenset[Section]] = READS
+    reads: ClassVar[frozenset[Section]] = frozenset({REPLICATION})
 
     job: str = "100-0"
 

@@ -235,7 +235,6 @@ class EmergencyShutdown(Procedure[Premise]):
         ha = VerificationStep(
             id=HA_STEP,
             title=method,
-            reads=frozenset({HA}),
             done=(partial(_is_ha_irrelevant, boots=premise.boots),),
             timeout=float(self.deadline),
             hidden_if_done=True,

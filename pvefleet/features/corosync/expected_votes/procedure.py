@@ -135,7 +135,6 @@ class SetExpectedVotes(Procedure[Premise]):
                 ActionStep(
                     id=f"expect/{self.votes}",
                     title=f"{self.summary} (was {premise.before}) on {', '.join(premise.present)}",
-                    reads=frozenset({HA, EVIDENCE}),
                     gate=(
                         partial(expected.has_exact_members, names=premise.present),
                         partial(expected.are_confirmed_down, names=premise.absent),
@@ -247,7 +246,6 @@ def restore_step(node: str, votes: int, present: tuple[str, ...], timeout: float
     return ActionStep(
         id="restore-expected",
         title=f"reload corosync to restore expected votes to {votes}",
-        reads=frozenset({SETTINGS}),
         gate=(expected.all_nodes_online, cluster_health.all_run_same_config, cluster_health.all_links_connected),
         act=(Command(node, ("corosync-cfgtool", "-R"), timeout=_COMMAND_SECONDS),),
         gives_quorum=ReleasedStarts(),

@@ -11,6 +11,7 @@ from enum import StrEnum
 
 from parsers.storage_cfg import Storage
 from pvefleet.facts.backup.jobs import BackupAttempt, BackupJob
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.observation import Seen
 from pvefleet.features.guests.backup.restore_points import ListingGap, RestorePoints, restore_points
 from pvefleet.features.guests.sources.archive_configs import excluded_disks
@@ -71,6 +72,7 @@ class Coverage:
         return self.certain and not self.active
 
 
+@if_polled()
 def newest_backups(
     cluster: Cluster, *, excluded_node: str = "", excluded_storages: Collection[str] = ()
 ) -> dict[int, tuple[str, RestorePoint]]:
@@ -252,6 +254,7 @@ def _is_job_target(coverage: Coverage, storage: str) -> bool:
     return any(storage in ("", job.storage) for job in coverage.active)
 
 
+@if_polled()
 def _listed(cluster: Cluster, scope: BackupScope) -> RestorePoints:
     if all(scope in node.sections for node in cluster.nodes):
         return restore_points(cluster, scope)

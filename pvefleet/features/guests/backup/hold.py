@@ -19,10 +19,7 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate
 from pvefleet.engine.steps import ActionOptions, ActionStep, OnResume
 from pvefleet.engine.targets import guest_targets
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS, RECORD, HeldGuest
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.section import Reads
 from pvefleet.features.guests.backup.hold_program import LOCKS
 from pvefleet.features.guests.owed import ended_holds
 from pvefleet.features.guests.placement.replica_fit import reenabling_loses_no_data
@@ -145,8 +142,6 @@ def hold_step(
     gate: Sequence[Check] = (),
     site: HeldFor | None = None,
     title: str = "",
-    reads: Reads = frozenset(),
-    gate_reads: Reads = frozenset(),
     before: Sequence[Command] = (),
     done: Sequence[Check] = (),
     is_renewal: bool = False,
@@ -158,7 +153,7 @@ def hold_step(
 
     Args:
         by: the procedure's name.
-        before, done: further commands that run first, and further checks, which need the sections *reads*.
+        before, done: further commands that run first, and further checks.
         is_renewal: the guests are already held, so only the time in the record changes.
     """
     for_site = (partial(are_held_for, node=node, vmids=vmids, site=site),) if site else ()
@@ -168,8 +163,6 @@ def hold_step(
     return ActionStep(
         id=id,
         title=title or f"disable HA, onboot, replication and backups of {format_vmids(vmids)}",
-        reads=READS | {HA} | reads,
-        gate_reads=gate_reads,
         gate=(partial(is_pmxcfs_writable, node=node), *gate),
         act=(*before, command),
         targets=guest_targets(vmids),
@@ -194,7 +187,6 @@ def release_step(
     gate: Sequence[Check] = (),
     keep: Sequence[str] = (),
     title_suffix: str = "",
-    gate_reads: Reads = frozenset(),
     before: Sequence[Command] = (),
     **options: Unpack[ActionOptions],
 ) -> ActionStep:
@@ -206,8 +198,6 @@ def release_step(
     return ActionStep(
         id=id,
         title=f"restore HA, onboot, replication and backups of {format_vmids(vmids)}{title_suffix}",
-        reads=READS,
-        gate_reads=gate_reads,
         gate=(partial(is_pmxcfs_writable, node=node), *gate),
         act=(*before, release_command(node, vmids, keep)),
         targets=guest_targets(vmids),
@@ -225,7 +215,6 @@ def discard_step(node: str, vmids: Sequence[int], *, gone: Sequence[int], id: st
     return ActionStep(
         id=id,
         title=f"end the hold of {format_vmids(vmids)} and restore the backup jobs",
-        reads=READS,
         gate=(partial(is_pmxcfs_writable, node=node),),
         act=(Command(node, argv, _COMMAND_TIMEOUT, note=f"update the backup jobs and {RECORD}"),),
         targets=guest_targets(vmids),
@@ -241,7 +230,6 @@ def stand_ins_step(node: str, jobs: Sequence[str]) -> ActionStep:
     return ActionStep(
         id="stand-ins",
         title=f"add backup jobs for the guests of {listed(jobs)} that are not held",
-        reads=READS,
         gate=(),
         act=(Command(node, _argv("stand-ins", "", ()), _COMMAND_TIMEOUT, note=f"update the backup jobs and {RECORD}"),),
         done=(partial(_have_stand_ins, node=node),),
@@ -265,7 +253,6 @@ def missing_options_step(node: str, options: Mapping[int, Sequence[str]]) -> Act
     return ActionStep(
         id="missing-options",
         title=f"record the missing options of {format_vmids(sorted(options))}",
-        reads=READS,
         gate=(),
         act=(Command(node, argv, _COMMAND_TIMEOUT, note=f"update {RECORD}"),),
         done=(partial(_have_missing_options, node=node, vmids=tuple(options)),),
@@ -289,7 +276,6 @@ def onboot_step(node: str, vmids: Sequence[int], *, id: str) -> ActionStep:
     return ActionStep(
         id=id,
         title=f"record that {format_vmids(vmids)} must get onboot back when released",
-        reads=READS | {GUEST_CONFIGS},
         gate=(),
         act=(Command(node, _argv("onboot", "", vmids), _COMMAND_TIMEOUT, note=f"update {RECORD}"),),
         done=(partial(_get_onboot, node=node, vmids=vmids),),

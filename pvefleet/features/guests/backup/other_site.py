@@ -186,20 +186,14 @@ def guests_by_site(cluster: Cluster) -> Mapping[str, SiteGuests]:
     return {site.cluster: SiteGuests(site) for site in cluster.other_clusters}
 
 
-def site_facts(cluster: Cluster, site: str) -> Cluster | None:
-    """Return the facts of the other cluster *site*; None if hosts.toml does not list it."""
-    return next((other for other in cluster.other_clusters if other.cluster == site), None)
-
-
 def counterparts(cluster: Cluster, link: SiteLink) -> list[SiteGuest]:
     """Return the counterparts that the responding nodes of the other cluster show."""
-    guests = guests_by_site(cluster).get(link.site)
-    return guests.counterparts(link) if guests else []
+    return guests_by_site(cluster)[link.site].counterparts(link) if cluster.other_cluster(link.site) else []
 
 
 def site_problem(cluster: Cluster, site: str) -> str:
     """Return why the guests of *site* are unknown although some of its nodes respond, or an empty string."""
-    other = site_facts(cluster, site)
+    other = cluster.other_cluster(site)
     return guests_by_site(cluster)[site].problem if other and other.responding_nodes else ""
 
 
@@ -253,7 +247,7 @@ def unknown_site_finding(site: str) -> Finding:
 def start_findings(cluster: Cluster, links: Sequence[SiteLink]) -> Iterator[Finding]:
     """Yield the findings that forbid starting the linked guests here. The facts must hold their other clusters."""
     for site in dict.fromkeys(link.site for link in links):
-        if (other := site_facts(cluster, site)) is None:
+        if (other := cluster.other_cluster(site)) is None:
             yield unknown_site_finding(site)
             continue
         yield from (finding for proof in other.proofs for finding in proof.findings)
@@ -291,7 +285,7 @@ def other_site_cannot_run(cluster: Cluster, *, link: SiteLink) -> Verdict:
     """Check that the other cluster is confirmed off, or has stopped and held the guest's counterpart."""
     if (finding := next(start_findings(cluster, (link,)), None)) is None:
         return MET
-    other = site_facts(cluster, link.site)
+    other = cluster.other_cluster(link.site)
     is_unsafe = finding.code == COUNTERPART_MAY_RUN and not site_problem(cluster, link.site)
     is_known = is_unsafe or other is None or any(proof.alive for proof in other.proofs)
     return failed_permanently(finding.message) if is_known else unmet(finding.message)

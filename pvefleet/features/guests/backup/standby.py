@@ -21,6 +21,7 @@ from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.backup.takeovers import TAKEOVERS
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
@@ -136,7 +137,7 @@ def pair_of(cluster: Cluster, own: SiteGuest, site: Cluster, other: SiteGuest) -
 @cached_per_facts
 def standby_pairs(cluster: Cluster) -> tuple[InstancePair, ...]:
     """Return a pair for each copy of this cluster's guests on a declared standby."""
-    if not cluster.standbys:
+    if not cluster.declared_standbys:
         return ()
     own, sites = SiteGuests(cluster), other_site.guests_by_site(cluster)
     by_name: dict[str, list[SiteGuest]] = {}
@@ -145,7 +146,7 @@ def standby_pairs(cluster: Cluster) -> tuple[InstancePair, ...]:
     pairs = (
         pair_of(cluster, original, site, copy)
         for site in cluster.other_clusters
-        if site.cluster in cluster.standbys
+        if site.cluster in cluster.declared_standbys
         for copy in sites[site.cluster].by_vmid.values()
         for original in _originals(cluster.name, own, by_name, copy)
     )
@@ -173,11 +174,12 @@ def second_instances(cluster: Cluster) -> tuple[InstancePair, ...]:
 
 def unread_standbys(cluster: Cluster) -> Mapping[str, str]:
     """Return why the guests of a declared standby are not fully known, by its name."""
-    return {name: reason for name in cluster.standbys if (reason := _why_unread(cluster, name))}
+    return {name: reason for name in cluster.declared_standbys if (reason := _why_unread(cluster, name))}
 
 
+@if_polled()
 def _why_unread(cluster: Cluster, name: str) -> str:
-    site = other_site.site_facts(cluster, name)
+    site = cluster.other_cluster(name)
     if site is None:
         return "its login would prompt"
     if unread := [node.name for node in site.nodes if not node.responded]:
@@ -197,7 +199,7 @@ def unread_findings(cluster: Cluster, *, as_note: bool = False) -> Iterator[Find
 def undeclared_findings(cluster: Cluster, names: Iterable[str]) -> Iterator[Finding]:
     """Yield a risk for each of the standbys *names* that cannot be read, because hosts.toml does not declare it."""
     for name in names:
-        if name not in cluster.standbys:
+        if name not in cluster.declared_standbys:
             message = f"it is unknown whether the standby {name} has taken over guests: no hosts.toml here declares it"
             yield STANDBY_NOT_CHECKED.finding(name, message, fix=(STANDBY_NOT_CHECKED.fix[0], _START_ELSEWHERE))
 

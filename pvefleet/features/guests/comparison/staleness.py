@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.observation import Seen
 from pvefleet.features.guests.backup.restore_points import RestorePoints, restore_points
 from pvefleet.features.guests.owed import held_guests
@@ -55,6 +56,7 @@ def is_recent(cluster: Cluster, time: int) -> bool:
     return min(clocks, default=time) - time < _RECENT_SECONDS
 
 
+@if_polled()
 def listed_backups(cluster: Cluster) -> RestorePoints:
     """Return the backups that the poll has listed; none if it requested no listing."""
     for scope in (RESTORE_POINTS, BACKUP_LIST):

@@ -12,20 +12,16 @@ from functools import partial
 
 from pvefleet.engine.commands import Command
 from pvefleet.engine.steps import VerboseRetry
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.runs.detached import TASKS
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.runs.detached_tasks import task_on
 
-_READS = frozenset({GUEST_CONFIGS, GUESTS, TASKS})
 _SUCCEEDED = "the first start failed, and a second start with --debug succeeded; LXC logs to /run/pve until a restart"
 
 
 def debug_retry(containers: Mapping[str, int]) -> VerboseRetry | None:
     """Return the retry for the VMIDs of *containers*, by the names of the tasks that start them."""
-    return VerboseRetry(_READS, partial(_debug_starts, containers=containers), _SUCCEEDED) if containers else None
+    return VerboseRetry(partial(_debug_starts, containers=containers), _SUCCEEDED) if containers else None
 
 
 def _debug_starts(

@@ -8,14 +8,8 @@ from itertools import islice
 
 from pvefleet.core.advice import Fix, remark
 from pvefleet.engine.steps import Diagnosis
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.room import ROOM
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.section import Reads
-from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
-from pvefleet.features.guests.placement import prerequisites, transfer_fit
+from pvefleet.features.guests.placement import prerequisites
 from pvefleet.features.guests.placement.fit import Obstacle
-from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model.cluster import Cluster
@@ -23,15 +17,13 @@ from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.replicas.jobs import JobPlace
 
 _Obstacles = Callable[[Cluster, Guest], Iterable[Obstacle]]
-_READS: Reads = frozenset({GUESTS, ROOM, LOCAL_VOLUMES, *REPLICA_READS})
-_TRANSFER_READS = _READS | transfer_fit.READS
 _MAX_GUESTS = 5
 
 
-def guest_diagnosis(vmids: Iterable[int], obstacles: _Obstacles, reads: Reads = _READS) -> Diagnosis:
+def guest_diagnosis(vmids: Iterable[int], obstacles: _Obstacles) -> Diagnosis:
     """Return the diagnosis that reports the first of the *obstacles* of each guest."""
     guests = tuple(vmids)
-    return Diagnosis(reads, partial(_causes, vmids=frozenset(guests), obstacles=obstacles), guests)
+    return Diagnosis(partial(_causes, vmids=frozenset(guests), obstacles=obstacles), guests)
 
 
 def start_diagnosis(vmids: Iterable[int]) -> Diagnosis:
@@ -44,7 +36,7 @@ def migration_diagnosis(
 ) -> Diagnosis:
     """Return the diagnosis of a migration."""
     obstacles = partial(prerequisites.migration_obstacles, target=target, storage_map=storage_map, live=live)
-    return guest_diagnosis(vmids, obstacles, _TRANSFER_READS)
+    return guest_diagnosis(vmids, obstacles)
 
 
 def placement_diagnosis(nodes: Mapping[int, str], running: Collection[int]) -> Diagnosis:
@@ -59,7 +51,7 @@ def placement_diagnosis(nodes: Mapping[int, str], running: Collection[int]) -> D
         has_not_started = guest.vmid in running and guest.state is GuestState.STOPPED
         return prerequisites.start_obstacles(cluster, guest) if has_not_started else ()
 
-    return guest_diagnosis(nodes, obstacles, _TRANSFER_READS)
+    return guest_diagnosis(nodes, obstacles)
 
 
 def evacuation_diagnosis(node: str) -> Diagnosis:
@@ -70,14 +62,12 @@ def evacuation_diagnosis(node: str) -> Diagnosis:
         targets = sorted(cluster.ha.available_nodes.or_else(frozenset()) - {node})
         return next(filter(None, (migration_diagnosis(vmids, target).find(cluster) for target in targets)), ())
 
-    return Diagnosis(_TRANSFER_READS | {HA}, causes)
+    return Diagnosis(causes)
 
 
 def replication_diagnosis(place: JobPlace) -> Diagnosis:
     """Return the diagnosis of a replication run."""
-    return guest_diagnosis(
-        (place.guest,), lambda cluster, _guest: prerequisites.replication_obstacles(cluster, place), _TRANSFER_READS
-    )
+    return guest_diagnosis((place.guest,), lambda cluster, _guest: prerequisites.replication_obstacles(cluster, place))
 
 
 def _causes(cluster: Cluster, *, vmids: frozenset[int], obstacles: _Obstacles) -> Fix:

@@ -18,7 +18,6 @@ from pvefleet.engine.transfer_watch import ALL_MIGRATIONS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.section import Reads
 from pvefleet.features.guests.steps.diagnosis import placement_diagnosis
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.features.guests.steps.state_deviations import Deviation, GuestPromise, Outlook, deviations
@@ -49,7 +48,6 @@ def verification_step(
     id: str = "verify",
     timeout: float = TIMEOUT,
     open_run: bool = False,
-    reads: Reads = frozenset(),
     give_up: Sequence[Check] = (),
     also: Mapping[str, Check] | None = None,
     allow_cached_facts: bool = False,
@@ -61,7 +59,6 @@ def verification_step(
 
     Args:
         open_run: a failure leaves the run open, because it holds a temporary setting.
-        reads: the sections that the caller's checks need.
         give_up: checks that fail permanently if waiting for *promises* cannot help.
         also: further checks, each by the clause that describes it in the title.
     """
@@ -72,7 +69,6 @@ def verification_step(
     step = VerificationStep(
         id=id,
         title="verify that " + ", and that ".join((_describe(promises), *also)),
-        reads=READS | reads,
         allow_cached_facts=allow_cached_facts,
         gate=(partial(_no_guest_in_transition, promises=tuple(promises)),),
         gate_timeout=_TRANSITION_TIMEOUT,
@@ -100,11 +96,6 @@ def promise_checks(promises: Sequence[GuestPromise]) -> tuple[Check, ...]:
 def ha_error_checks(promises: Sequence[GuestPromise]) -> tuple[Check, ...]:
     """Return the ``settled`` checks that quote the task logs if a guest is in the HA state ``error``."""
     return (partial(_no_guest_in_ha_error, promises=tuple(promises)),) if promises else ()
-
-
-def reads_for(promises: Sequence[GuestPromise]) -> Reads:
-    """Return the sections that the checks of *promises* need."""
-    return READS if promises else frozenset()
 
 
 def guests_as_promised(cluster: Cluster, *, promises: Sequence[GuestPromise], open_run: bool = False) -> Verdict:

@@ -15,9 +15,7 @@ from pvefleet.core.advice import Fix, native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guests import END_IMPORT_ORDER, IMPORT_PENDING
 from pvefleet.core.findings.output import SAFETY_SOURCE_UNREAD
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.pending_imports import PendingImport, Role
-from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.features.guests.steps.import_commands import end_imports_lines
 from pvefleet.model.cluster import Cluster
@@ -73,7 +71,7 @@ def no_import_pending(cluster: Cluster, *, places: Iterable[Place]) -> Verdict:
 
 def with_import_gate(step: ActionStep, *places: Place) -> ActionStep:
     """Add the gate to a step that starts these guests, or that renames, rolls back or creates their volumes."""
-    return step.with_gate(partial(no_import_pending, places=places), reads={GUESTS})
+    return step.with_gate(partial(no_import_pending, places=places))
 
 
 def ha_start_places(cluster: Cluster, vmids: Iterable[int]) -> Iterator[Place]:
@@ -91,10 +89,6 @@ def no_import_where_ha_starts(cluster: Cluster, *, vmids: Iterable[int]) -> Verd
         advice = "restore SSH access, or check pgrep -a pvesm on its console and run ha-manager set SID --state started"
         return unmet(f"{describe_unread(unreachable)}; {advice}")
     return no_import_pending(cluster, places=places)
-
-
-STALE_IMPORT_READS = frozenset({GUESTS, REPLICATION})
-"""The sections that :func:`no_stale_import` needs."""
 
 
 def no_stale_import(cluster: Cluster, *, places: Iterable[Place]) -> Verdict:

@@ -43,7 +43,7 @@ def with_provider_gate(step: ActionStep, observe: Callable[[Reads], Cluster], ac
         return step
     nodes = (step.stops_node,) if step.stops_node else ()
     check = partial(providers_can_stop, nodes=nodes, vmids=vmids, accepted=accepted)
-    return step.with_gate(check, reads=READS)
+    return step.with_gate(check)
 
 
 def providers_can_stop(

@@ -18,9 +18,6 @@ from pvefleet.engine.commands import Command, Queued
 from pvefleet.engine.steps import ActionOptions, ActionStep, OnResume
 from pvefleet.engine.targets import Access, Target, guest_targets
 from pvefleet.facts.guests.configs import LIVE_TASKS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import Reads
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.debug_start import debug_retry
 from pvefleet.features.guests.steps.diagnosis import start_diagnosis
@@ -29,7 +26,6 @@ from pvefleet.features.guests.steps.pending_imports import no_import_pending
 from pvefleet.model.runs import detached_tasks
 from pvefleet.model.verdict import Check
 
-READS = frozenset({GUESTS, TASKS})
 MAX_PARALLEL = 4
 """How many guests a node starts or shuts down at the same time."""
 BOOT_TIMEOUT = 900
@@ -120,8 +116,6 @@ def start_step(
     id: str,
     title: str,
     gate: Sequence[Check],
-    reads: Reads = frozenset(),
-    gate_reads: Reads = frozenset(),
     before: Sequence[Command] = (),
     done: Sequence[Check] = (),
     settled: Sequence[Check] = (),
@@ -138,7 +132,6 @@ def start_step(
 
     Args:
         gate: the caller's own gates, which are checked first. Usually :func:`.guests.steps.gates.still_owns`.
-        reads, gate_reads: the sections that the caller's checks need.
         before: commands that run before the starts.
         done: checks that replace the whole verification, for example to continue after one guest has failed.
         settled: checks that replace :func:`starts_succeeded`.
@@ -153,8 +146,6 @@ def start_step(
     return ActionStep(
         id=id,
         title=title,
-        reads=READS | reads,
-        gate_reads=gate_reads,
         gate=(
             *gate,
             *((nowhere_else,) if check_other_nodes else ()),
@@ -191,8 +182,6 @@ def stop_step(
     id: str,
     title: str,
     gate: Sequence[Check] = (),
-    reads: Reads = frozenset(),
-    gate_reads: Reads = frozenset(),
     done: Sequence[Check] = (),
     settled: Sequence[Check] = (),
     timeout: float | None = None,
@@ -219,8 +208,6 @@ def stop_step(
     return ActionStep(
         id=id,
         title=title,
-        reads=READS | reads,
-        gate_reads=gate_reads,
         gate=(*gate, *_idle(tasks)),
         continues_after_failure=True,
         act=tuple(
@@ -249,7 +236,6 @@ def hard_stop_step(guest: PlacedGuest, *, gate: Sequence[Check]) -> ActionStep:
     return ActionStep(
         id=f"stop/{guest.vmid}",
         title=f"stop {guest.label}",
-        reads=READS,
         gate=(*gate, *_idle(tasks)),
         act=(guest.command("stop", max_parallel=1),),
         targets=(Target(guest.vmid, Access.DISCARDS),),

@@ -127,11 +127,11 @@ def peer_blockers(cluster: Cluster, node: ClusterNode) -> Iterator[Finding]:
     """Yield a finding for each other member that is neither confirmed down nor unable to load its own database."""
     if not sources.is_clustered(cluster, node):
         return
-    proofs, damaged = {proof.node: proof for proof in cluster.proofs}, _damaged_peers(cluster, node)
+    damaged = _damaged_peers(cluster, node)
     responding = {peer.name for peer in cluster.responding_nodes}
     retry = fix_for_timeout(cluster.responding_nodes, "quorum", "members", "folders")
     for peer in cluster.membership.peers:
-        name, proof = peer.name, proofs.get(peer.name)
+        name, proof = peer.name, cluster.evidence_for(peer.name)
         if name == node.name or name in damaged:
             continue
         if name in responding:

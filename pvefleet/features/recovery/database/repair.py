@@ -246,8 +246,6 @@ class RepairDatabase(Procedure[RepairPremise]):
                 ActionStep(
                     id=f"replace/{self.node}",
                     title=title,
-                    reads=_STEP_READS,
-                    gate_reads=frozenset({HA} if premise.method is Method.PEERS else {HA, EVIDENCE}),
                     gate=self._gate(premise),
                     act=(*uploads, *self._commands(order, note)),
                     gives_quorum=self._released_starts(premise),
@@ -279,8 +277,6 @@ class RepairDatabase(Procedure[RepairPremise]):
         return ActionStep(
             id=f"put-back/{self.node}",
             title="put the old database back",
-            reads=_STEP_READS,
-            gate_reads=frozenset({HA, EVIDENCE}),
             gate=self._gate(premise),
             act=self._commands(order, "stop the HA services and pve-cluster; put the old config.db back"),
             gives_quorum=self._released_starts(premise),

@@ -14,21 +14,13 @@ from pvefleet.engine.lanes import Lane, Use
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step, blocked_step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import STALL_SECONDS, Transfers
-from pvefleet.facts.backup.takeovers import TAKEOVERS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.marks import GUEST_MARKS
-from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.transfers import TransferKind
-from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import OtherCluster, Reads
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.failover import start_steps as failover_start
 from pvefleet.features.failover.takeover_checks import is_down_or_rejoined
-from pvefleet.features.failover.takeover_steps import EVIDENCE_READS
 from pvefleet.features.guest_power.checks import can_start_guests
 from pvefleet.features.guests.backup import hold, other_site
 from pvefleet.features.guests.owed_steps import owe_starts_step, record_restore_step
-from pvefleet.features.guests.placement.replica_fit import REPLICA_READS, reenabling_loses_no_data
+from pvefleet.features.guests.placement.replica_fit import reenabling_loses_no_data
 from pvefleet.features.guests.startup import Position, start_waves
 from pvefleet.features.guests.steps import gates, guest_lanes, guest_state, pending_imports, start_stop
 from pvefleet.features.guests.steps.guest_marks import is_not_locked_by_task
@@ -177,17 +169,17 @@ class _GuestSteps:
         guest = self.guest
         return (partial(hold.are_held, node=guest.node, vmids=(guest.vmid,)),) if guest.needs_release else ()
 
-    def _original_is_idle(self) -> tuple[tuple[Check, ...], Reads]:
+    def _original_is_idle(self) -> tuple[Check, ...]:
         old = self.guest.old
         if old is None or old.offline:
-            return (), Reads()
-        return (partial(is_not_locked_by_task, node=old.node, vmid=self.guest.vmid),), Reads({GUEST_MARKS})
+            return ()
+        return (partial(is_not_locked_by_task, node=old.node, vmid=self.guest.vmid),)
 
-    def _old_node_down(self) -> tuple[tuple[Check, ...], Reads]:
+    def _old_node_down(self) -> tuple[Check, ...]:
         old = self.guest.old
         if old is None or not old.offline:
-            return (), Reads()
-        return (partial(are_confirmed_down, names=(old.node,)),), EVIDENCE_READS
+            return ()
+        return (partial(are_confirmed_down, names=(old.node,)),)
 
     def _task_step(
         self,
@@ -199,7 +191,6 @@ class _GuestSteps:
         gate: tuple[Check, ...],
         revert: Revert,
         lead: str = "",
-        gate_reads: Reads = frozenset(),
         targets: tuple[Target, ...] = (),
         atomic: bool = False,
     ) -> ActionStep:
@@ -213,9 +204,7 @@ class _GuestSteps:
         return ActionStep(
             id=f"{action}/{guest.vmid}",
             title=title,
-            reads=frozenset({TASKS}),
             allow_cached_facts=True,
-            gate_reads=gate_reads,
             gate=gate,
             gate_timeout=_GATE_TIMEOUT,
             act=act,
@@ -238,7 +227,7 @@ class _GuestSteps:
 
     def _hold(self) -> ActionStep:
         guest = self.guest
-        node_down, evidence = self._old_node_down()
+        node_down = self._old_node_down()
         before: list[Command] = []
         done: list[Check] = []
         if guest.is_takeover:
@@ -250,8 +239,6 @@ class _GuestSteps:
             id=f"hold/{guest.vmid}",
             by=NAME,
             site=guest.interim_hold if guest.old else guest.held_for,
-            reads=frozenset({TAKEOVERS} if guest.is_takeover else ()),
-            gate_reads=evidence | {GUESTS},
             gate=(self._stopped(), self._owned_by(guest.old.node if guest.old else ""), *node_down),
             gate_timeout=_GATE_TIMEOUT,
             before=before,
@@ -266,7 +253,6 @@ class _GuestSteps:
             (guest.vmid,),
             id=f"undo-hold/{guest.vmid}",
             title_suffix=_UNLESS_RESTORED,
-            gate_reads=REPLICA_READS,
             gate=(self._idle(),),
             data_checks=(partial(hold.release_loses_no_data, node=guest.node, vmid=guest.vmid),),
         )
@@ -278,7 +264,6 @@ class _GuestSteps:
         return ActionStep(
             id=f"choose/{guest.vmid}",
             title=f"record that {guest.label} keeps its backup",
-            reads=frozenset({TAKEOVERS}),
             gate=(self._writable(),),
             act=(takeover.record_command(guest.node, backup, key),),
             done=(partial(takeover.is_recorded, vmid=guest.vmid, key=key, newest_offered=backup.newest_offered),),
@@ -295,7 +280,6 @@ class _GuestSteps:
             id=f"renew/{guest.vmid}",
             title=f"record the age of the data of {guest.label}",
             by=NAME,
-            gate_reads=frozenset({TASKS}),
             gate=gate,
             site=guest.held_for,
             is_renewal=True,
@@ -303,17 +287,14 @@ class _GuestSteps:
 
     def _set_aside(self, revert: Revert) -> ActionStep:
         guest, old = self.guest, self.guest.old
-        node_down, evidence = self._old_node_down()
-        no_task, marks = self._original_is_idle()
-        zfs = Reads({ZFS} if guest.volumes else ())
+        node_down = self._old_node_down()
+        no_task = self._original_is_idle()
         replicates = old is not None and not old.offline and bool(guest.volumes)
         idle = (partial(checks.is_not_replicating, vmid=guest.vmid, node=old.node),) if old and replicates else ()
         parts = (*(["configuration"] if old else []), *(["ZFS volumes"] if guest.volumes else []))
         return ActionStep(
             id=f"aside/{guest.vmid}",
             title=f"set aside the old {' and '.join(parts)} of {guest.label}",
-            reads=zfs,
-            gate_reads=evidence | marks | hold.READS | {GUESTS} | ({REPLICATION} if replicates else set()),
             gate=(
                 self._writable(),
                 self._stopped(),
@@ -340,14 +321,13 @@ class _GuestSteps:
             act = (hold.hold_command(guest.node, (guest.vmid,), by=NAME), *act)
         # Without a step of its own for that, the restore sets the original aside.
         original = (Target(guest.vmid, Access.DISCARDS),) if guest.old and not guest.has_aside_step else ()
-        no_task = self._original_is_idle()[0] if original else ()
+        no_task = self._original_is_idle() if original else ()
         return self._task_step(
             "restore",
             f"restore {guest.label} on {guest.node}{source}",
             act,
             self._receipts("restored"),
             lead="if the backup is damaged, ",
-            gate_reads=hold.READS | {GUESTS, GUEST_MARKS},
             gate=(
                 self._writable(),
                 self._stopped(),
@@ -367,9 +347,7 @@ class _GuestSteps:
         step = ActionStep(
             id=f"undo-aside/{guest.vmid}",
             title=f"put back the previous state of {guest.label}{_UNLESS_RESTORED}",
-            reads=Reads({ZFS} if guest.volumes else ()),
             gate=(self._writable(), self._idle(), self._no_native_restore(), self._owned_by("", guest.node, owner)),
-            gate_reads=frozenset({GUEST_MARKS}),
             gate_timeout=_GATE_TIMEOUT,
             act=tuple(self.commands.put_back()),
             targets=(Target(guest.vmid, Access.CREATES),),
@@ -385,7 +363,7 @@ class _GuestSteps:
 
     def _unless_restored(self, step: ActionStep) -> ActionStep:
         """Return an undo step that skips a restored guest, which may already have new data."""
-        return step.wrap_done(partial(_is_restored_or, restored=self._restored()), reads={TASKS})
+        return step.wrap_done(partial(_is_restored_or, restored=self._restored()))
 
     def _start(self, pause: int, *, queues: bool) -> ActionStep:
         guest, old = self.guest, self.guest.old
@@ -410,7 +388,6 @@ class _GuestSteps:
                 *(partial(is_down_or_rejoined, node=node) for node in offline),
                 *(partial(other_site.other_site_cannot_run, link=link) for link in links),
             ),
-            gate_reads=(EVIDENCE_READS if offline else Reads()) | {OtherCluster(link.site) for link in links},
             gate_timeout=_GATE_TIMEOUT,
             allow_cached_facts=True,
             # The start shares the node's queue with the restores of other guests.
@@ -434,7 +411,6 @@ class _GuestSteps:
             gate=gate,
             keep=guest.keep_held,
             before=(enable,) if guest.enables_ha else (),
-            gate_reads=frozenset({TASKS, *(REPLICA_READS if jobs else ())}),
             data_checks=(partial(reenabling_loses_no_data, jobs=jobs),) if jobs else (),
             allow_cached_facts=True,
         )

@@ -60,7 +60,6 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
     remove = ActionStep(
         id=f"remove/{plan.vmid}",
         title=f"stop the restore test of {plan.label} and remove test guest {plan.test_id}",
-        reads=READS,
         gate=(has_quorum,),
         act=(Command(node, ("/bin/sh", "-c", _REMOVE), 3 * COMMAND_SECONDS, note=f"remove guest {plan.test_id}"),),
         done=(partial(is_cleaned_up, plan=plan),),
@@ -74,7 +73,6 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
     arm = ActionStep(
         id=f"arm/{plan.vmid}",
         title=f"arm the cleanup timer for test guest {plan.test_id} on {node}",
-        reads=READS,
         gate=(partial(node_is_idle, plan=plan), partial(_no_test_runs_elsewhere, plan=plan), has_quorum),
         gate_timeout=seconds,
         act=(Command(node, arm_argv, _ARM_SECONDS, program, arm_note, may_refuse=True, public_stdin=True),),
@@ -90,7 +88,6 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
     test = ActionStep(
         id=f"test/{plan.vmid}",
         title=f"restore {plan.label} as test guest {plan.test_id}, start it without a network, and remove it",
-        reads=READS,
         gate=(
             *(has_quorum, partial(_is_still_armed, plan=plan), partial(is_owned_by, vmid=plan.test_id, nodes=("",))),
             partial(is_not_running, node=node, task=TASK),

@@ -10,17 +10,12 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep, DecisionStep
 from pvefleet.engine.targets import guests_of_jobs
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
-from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.features.guests.backup import hold
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
 from pvefleet.model.replicas.target_only import target_only_data, unavailable_for_guest
 from pvefleet.model.verdict import MET, Verdict, unmet
 
-COMPARISON_READS = hold.READS | {REPLICATION, REPLICATION_CONFIG, GUEST_CONFIGS, ZFS}
 _TIMEOUT = 30.0
 
 
@@ -59,7 +54,6 @@ def disable_step(node: str, jobs: Sequence[str]) -> ActionStep:
     return ActionStep(
         id="disable-jobs",
         title=f"disable the replication that could overwrite old disks: {listed(jobs)}",
-        reads=frozenset({REPLICATION_CONFIG}),
         gate=(partial(is_pmxcfs_writable, node=node),),
         gate_timeout=_TIMEOUT,
         continues_after_failure=True,
@@ -76,8 +70,6 @@ def enable_lane(node: str, job: str) -> Lane:
     enable = ActionStep(
         id=f"enable/{job}",
         title=f"enable replication job {job}",
-        reads=frozenset({REPLICATION_CONFIG}),
-        gate_reads=COMPARISON_READS,
         allow_cached_facts=True,
         gate=(writable, safe),
         gate_timeout=_TIMEOUT,
@@ -89,7 +81,6 @@ def enable_lane(node: str, job: str) -> Lane:
     compare = DecisionStep(
         id=f"compare/{job}",
         title=f"check that replication job {job} overwrites no data",
-        reads=COMPARISON_READS,
         gate=(writable,),
         gate_timeout=_TIMEOUT,
         skip_if=partial(_stays_disabled, job=job),

@@ -13,10 +13,6 @@ from pvefleet.engine.consequences import QuorumGain
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep, DecisionStep, OnResume, Revert, Step
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.host.network import NETWORK
-from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import Login, Reads
 from pvefleet.features.guests.backup import hold
 from pvefleet.features.guests.comparison.compare import compare_with_config
 from pvefleet.features.guests.comparison.staleness import HOLDER
@@ -39,7 +35,7 @@ from pvefleet.features.recovery.node_restore.situation import (
     is_empty_and_alone,
     state_of,
 )
-from pvefleet.features.recovery.sources.node_restore import DIRECTORY, RESTORE_STATE
+from pvefleet.features.recovery.sources.node_restore import DIRECTORY
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
 from pvefleet.model.runs import detached_tasks
@@ -55,7 +51,6 @@ exit {REFUSED}
 """Refuses if one of the addresses in its arguments responds."""
 STAGE_STEP = "stage"
 """The ID of the step that copies the backup's files to the node."""
-_READS = frozenset({RESTORE_STATE, TASKS})
 _SHORT_TIMEOUT, _LONG_TIMEOUT = 30.0, 300.0
 
 
@@ -181,7 +176,6 @@ def _stage_step(
     done: Check,
     *,
     gate: Sequence[Check] = (),
-    reads: Reads = frozenset(),
     before: Sequence[Command] = (),
     settled: Sequence[Check] = (),
     tests_login: bool = False,
@@ -202,7 +196,6 @@ def _stage_step(
     return ActionStep(
         id=f"{stage}/{node}",
         title=title,
-        reads=_READS | reads | ({Login(node)} if tests_login else set()),
         gate=(partial(detached_tasks.is_not_running, node=node, task=task), *gate),
         gate_timeout=_SHORT_TIMEOUT,
         act=(*before, detached.start(node, task, _stage_argv(stage), seconds=_LONG_TIMEOUT, note=note)),
@@ -275,7 +268,6 @@ class RestoreSteps:
         return ActionStep(
             id=STAGE_STEP,
             title=f"copy the needed files of the backup to {self._node}",
-            reads=_READS,
             gate=() if self._payload else (_has_backup,),
             allow_cached_facts=True,
             act=(copy,),
@@ -289,7 +281,6 @@ class RestoreSteps:
         return ActionStep(
             id="discard",
             title=f"delete the copy of the backup on {self._node}",
-            reads=_READS,
             gate=(),
             allow_cached_facts=True,
             act=(Command(self._node, ("rm", "-f", f"{DIRECTORY}/payload.json"), _SHORT_TIMEOUT),),
@@ -323,7 +314,6 @@ class RestoreSteps:
             note,
             self._has("network-trial", "network"),
             gate=gate,
-            reads=frozenset({NETWORK}),
             before=_probe(node, self._premise.old_addresses),
             settled=(_stage_has_not_failed(node, "network"), applied),
             tests_login=True,
@@ -332,8 +322,6 @@ class RestoreSteps:
         yield ActionStep(
             id=f"keep-network/{node}",
             title=f"confirm the network configuration of {node}",
-            reads=_READS,
-            gate_reads=frozenset({NETWORK, Login(node)}),
             gate=(applied, partial(login_works, node=node)),
             allow_cached_facts=True,
             act=(Command(node, _stage_argv("keep_network"), 90.0, note="cancel the revert", may_refuse=True),),
@@ -415,7 +403,6 @@ def guest_lane(guest: PlacedGuest, premise: RestorePremise, accepted: Accepted, 
         (guest.vmid,),
         id=f"release/{guest.vmid}",
         keep=keep,
-        gate_reads=frozenset({GUESTS}) if is_accepted else disks.READS | {GUESTS},
         gate=(no_import, *(() if is_accepted else (verified,))),
         gate_timeout=_SHORT_TIMEOUT,
         allow_cached_facts=not is_accepted,
@@ -431,7 +418,6 @@ def guest_lane(guest: PlacedGuest, premise: RestorePremise, accepted: Accepted, 
     verify = DecisionStep(
         id=f"verify/{guest.vmid}",
         title=f"verify the disks of {guest.label}",
-        reads=disks.READS,
         gate=(partial(is_pmxcfs_writable, node=guest.node),),
         gate_timeout=_SHORT_TIMEOUT,
         skip_if=partial(_stays_held, guest=guest, verified=verified),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.guests.steps import start_stop
 from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.model.verdict import first_unmet
@@ -20,21 +22,21 @@ def with_vm(status: str) -> World:
 
 def test_start_is_refused_while_another_node_runs_the_guest() -> None:
     world = with_vm("stopped")
-    assert first_unmet(START.gate, world.facts(*START.reads)).met
+    assert first_unmet(START.gate, world.facts(GUESTS, TASKS)).met
     world["pve03"].vms[100] = "running"
-    assert first_unmet(START.gate, world.facts(*START.reads)).why == "guest 100 is running on pve03"
+    assert first_unmet(START.gate, world.facts(GUESTS, TASKS)).why == "guest 100 is running on pve03"
 
 
 def test_start_and_stop_steps_are_refused_while_an_earlier_task_is_running() -> None:
     world = with_vm("stopped")
     world["pve02"].overrides["detached-tasks"] = (0, "task guest-100\nunit active\nsaid\n", "")
     for step in (START, STOP):
-        assert "an earlier attempt is still running" in first_unmet(step.gate, world.facts(*step.reads)).why
+        assert "an earlier attempt is still running" in first_unmet(step.gate, world.facts(GUESTS, TASKS)).why
 
 
 def test_the_guest_state_decides_whether_the_start_or_the_stop_step_is_done() -> None:
     for status in ("running", "stopped"):
-        facts = with_vm(status).facts(*start_stop.READS)
+        facts = with_vm(status).facts(GUESTS, TASKS)
         assert first_unmet(START.done, facts).met is (status == "running")
         assert first_unmet(STOP.done, facts).met is (status == "stopped")
 

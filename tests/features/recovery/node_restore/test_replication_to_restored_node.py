@@ -6,7 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from pvefleet.features.recovery.node_restore.replication_jobs import COMPARISON_READS, enable_lane
+from pvefleet.engine.demands import poll_for
+from pvefleet.features.recovery.node_restore.replication_jobs import enable_lane
 from tests.support.node_restore_stage import NODE, RebuildWorld
 
 DISK = "vm-102-disk-0"
@@ -42,7 +43,8 @@ def test_replication_to_a_restored_node_is_enabled_again_only_if_its_replica_has
     world.job("102-0", NODE, on="pve01", exists=False, disable=1)
     world.pools.snapshot(DISK, "__replicate_102-0_1__", 600, "pve01", NODE)
     change(world)
-    facts, (compare, enable) = world.facts(*COMPARISON_READS), enable_lane(NODE, "102-0").steps
+    compare, enable = enable_lane(NODE, "102-0").steps
+    facts = poll_for(lambda reads: world.facts(*reads), [*compare.questions, *compare.gate, *enable.preconditions])
 
     skipped = compare.skip_if(facts)
 
