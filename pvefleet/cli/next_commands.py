@@ -87,7 +87,7 @@ def ending_with(plan: PlanReport, command: TaskCall) -> PlanReport:
     advice = with_safe_end((pvefleet_step("run", command, condition="to apply the plan with the accepted risk"),))
     if advice[-1].command == command:
         return replace(plan, next_command=command)
-    return replace(plan, advice=advice, next_command=advice[-1].command)
+    return plan.ending_with(advice)
 
 
 def resumable_without_terminal(report: RunReport, confirmation: str = "") -> RunReport:

@@ -54,6 +54,11 @@ class NextStep:
         return sentence and f"{sentence}{':' if self.command else '.'}"
 
     @property
+    def located_command(self) -> str:
+        """The command as a report's next command has it: a native command is preceded by its node."""
+        return f"on {self.node}: {self.command}" if self.node else self.command
+
+    @property
     def call(self) -> TaskCall | None:
         """The task and the arguments of a pvefleet command; None for any other step."""
         return self.command if isinstance(self.command, TaskCall) else None

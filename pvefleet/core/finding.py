@@ -57,6 +57,8 @@ class Finding:
     """The object that fails, if a change may be the cause. Its nodes may be empty until a report sets them."""
     suspects: tuple[str, ...] = field(default=(), compare=False, repr=False, metadata=NOT_STORED)
     """The lines of *evidence* that describe suspects. A view never cuts them off."""
+    investigation: tuple[NextStep, ...] = field(default=(), compare=False, repr=False, metadata=NOT_STORED)
+    """The steps to take before the fix is tried again, if *failure* is lasting."""
     done: tuple[NextStep, ...] = field(default=(), compare=False, repr=False, metadata=NOT_STORED)
     """The steps of *advice* that seem to have been taken. The ``next:`` line skips them."""
 

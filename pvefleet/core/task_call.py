@@ -38,7 +38,12 @@ class TaskCall(str):
     @property
     def task(self) -> str:
         """The name of the task, such as ``guest.start``."""
-        return next(iter(self.arguments[2:] if self.arguments[:1] == ("-H",) else self.arguments), "")
+        return next(iter(self.arguments if self.hosts is None else self.arguments[2:]), "")
+
+    @property
+    def hosts(self) -> str | None:
+        """The value of the ``-H`` option in front of the task; None if there is no such option."""
+        return "".join(self.arguments[1:2]) if self.arguments[:1] == ("-H",) else None
 
     def plus(self, *values: object) -> TaskCall:
         """Return the call with further arguments."""
@@ -54,7 +59,7 @@ class TaskCall(str):
 
     def on(self, hosts: str) -> TaskCall:
         """Return the call with ``-H`` and *hosts* in front."""
-        return TaskCall("-H", hosts, *(self.arguments[2:] if self.arguments[:1] == ("-H",) else self.arguments))
+        return TaskCall("-H", hosts, *(self.arguments if self.hosts is None else self.arguments[2:]))
 
     def map(self, change: Callable[[str], str]) -> TaskCall:
         """Return the call with *change* applied to each argument."""

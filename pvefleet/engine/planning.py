@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import dropwhile
 from typing import Any, TypeVar
 
-from pvefleet.core.advice import Fix, next_steps, remark, suggest, with_safe_end
+from pvefleet.core.advice import Fix, suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.failover import MIGRATION_FACTS_UNREAD
@@ -27,11 +27,11 @@ from pvefleet.engine.steps import DecisionStep, Step, actions_in, commands_of, i
 from pvefleet.facts.observation import ProblemKind, Unread, observations_in
 from pvefleet.facts.runs.storage import PLAN_SECTIONS
 from pvefleet.facts.section import Reads
-from pvefleet.model.advice.cautions import with_caution
-from pvefleet.model.advice.prerequisites import with_prerequisite
+from pvefleet.model.advice.fixes import advise
+from pvefleet.model.advice.last_line import last_line
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes import identity
-from pvefleet.model.replicas.unreplicated import begins_with_protection, power_on_findings
+from pvefleet.model.replicas.unreplicated import power_on_findings
 from pvefleet.model.unread_sources import findings_until_unread, plan_timeout_findings
 from pvefleet.model.verdict import Verdict, first_unmet
 
@@ -82,8 +82,7 @@ def _findings(procedure: Procedure[Any], cluster: Cluster) -> tuple[Finding, ...
     for_safety = [path for path in procedure.traits.depends_on if isinstance(path, SafetyCritical)]
     unread = partial(plan_timeout_findings, cluster, required=procedure.traits.depends_on, for_safety=for_safety)
     try:
-        own = findings_until_unread(procedure.findings, cluster, SAFETY_SOURCE_UNREAD)
-        own_findings = tuple(with_caution(cluster, finding) for finding in own)
+        own_findings = tuple(findings_until_unread(procedure.findings, cluster, SAFETY_SOURCE_UNREAD))
     except (Refused, UsageError) as error:
         # An error such as "no such guest" proves nothing while there are two lists of guests, or the list is unread.
         if split:
@@ -237,6 +236,7 @@ def plan(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept])
         unwritable = lease_storage.blocking_findings(cluster, holders - optional)
         unwritable += write_checks.rejected_writes(cluster, procedure, premise, lanes, steps, details.guests)
         refusals += [f"{finding.code}:{finding.subject}" for finding in unwritable]
+        blocking.update(unwritable)
         # The first blocker gives the advice, and a full disk may be the cause of the procedure's own findings.
         general = sum(finding.code in {*identity.IDENTITY_CODES, SPLIT_BRAIN} for finding in findings)
         left_out = lease_storage.left_out_findings(cluster, optional)
@@ -246,15 +246,13 @@ def plan(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept])
         findings += lease_storage.blocking_findings(cluster, holders)
     if steps or refusals:
         findings += _new_findings(write_checks.write_faults(cluster), findings)
+    findings = tuple(advise(cluster, findings, planned_task=procedure.name, tolerated=set(findings) - blocking))
     is_ready = bool(steps) and not refusals
     report = PlanReport(
         cluster=cluster.name,
         procedure=procedure.name,
         steps=steps,
-        findings=tuple(
-            with_prerequisite(cluster, finding, planned_task=procedure.name) if finding in blocking else finding
-            for finding in findings
-        ),
+        findings=findings,
         accepted=risks.accepted,
         refusals=tuple(refusals),
         confirmation=procedure.confirmation(premise).text,
@@ -268,15 +266,17 @@ def plan(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept])
         similar_lanes=details.similar_lanes,
     )
     if refusals:
-        # If every guest is excluded, the findings that exclude them are what blocks the change.
-        excluding = [shown for shown, finding in zip(report.findings, findings, strict=True) if finding in blocking]
         report = replace(report, next_command=explain or procedure.traits.status_command)
+        blockers = report.blocking_findings
+        if premise is None and not blockers:
+            # If every guest is excluded, the findings that exclude them are what blocks the change.
+            keys = {(finding.code, finding.subject) for finding in blocking}
+            blockers = tuple(finding for finding in findings if (finding.code, finding.subject) in keys)
+        down = procedure.special_hosts.presumed_down
+        hazards = [finding for finding in power_on_findings(cluster) if finding.subject in down] if down else []
         hint = hint or write_checks.fix_for_rejected_writes(cluster)
-        report = _with_advice(report, report.blocking_findings or (excluding if premise is None else ()), hint)
-        report = _with_protection_last(report, cluster, procedure.special_hosts.presumed_down)
-    elif hint:
-        report = _with_advice(report, (), hint)
-    return Planned(procedure, cluster, premise, lanes, report, transient, optional, missing_reads)
+        hint = last_line(blockers, is_refusal=True, default=hint, hazards=hazards)
+    return Planned(procedure, cluster, premise, lanes, report.ending_with(hint), transient, optional, missing_reads)
 
 
 def _require_valid_accepts(risks: RiskAssessment, tolerated: Sequence[str]) -> None:
@@ -289,27 +289,6 @@ def _pending_consequences(lane: Lane, cluster: Cluster) -> Sequence[Step]:
     """Return the lane's steps with consequences, from the first one whose effect does not exist yet."""
     steps = (step for step in actions_in(lane.steps) if step.consequences)
     return list(dropwhile(lambda step: step.is_done(cluster), steps))
-
-
-def _with_advice(report: PlanReport, blockers: Sequence[Finding], hint: Fix) -> PlanReport:
-    """Return the plan with the start of the fix for its first blocker, or else with the *hint* of its refusal."""
-    # A risk that could be accepted comes last.
-    first = min(blockers, key=lambda finding: finding.acceptable, default=None)
-    advice = next_steps(first.advice, first.code) if first else with_safe_end(hint)
-    step = advice[-1] if advice else None
-    if step is None or not step.command:
-        return replace(report, advice=advice)
-    return replace(report, advice=advice, next_command=f"on {step.node}: {step.command}" if step.node else step.command)
-
-
-def _with_protection_last(report: PlanReport, cluster: Cluster, down: Collection[str]) -> PlanReport:
-    """End a refused rescue with the command that protects the data on the nodes that are *down*, if one is needed."""
-    fixes = (finding.advice for finding in power_on_findings(cluster) if finding.subject in down) if down else ()
-    steps = next_steps(next(iter(fixes), ()))
-    if begins_with_protection(steps):
-        return replace(report, advice=(*report.advice, *steps), next_command=steps[-1].command)
-    # Only a running job is left, which no command ends.
-    return replace(report, advice=(*(remark(step.text) for step in steps[:1]), *report.advice))
 
 
 def planned_steps(lanes: Sequence[Lane], cluster: Cluster) -> tuple[PlannedStep, ...]:

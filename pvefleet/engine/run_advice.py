@@ -182,7 +182,7 @@ def _closer_look(failure: StepFailure) -> NextStep:
 def _native_repair(causes: Fix) -> str:
     """Return the repair of the first cause if it is a native command, which the lease of an open run does not block."""
     first = next((step for step in causes if step.kind is not NextStepKind.REMARK), None)
-    return f"on {first.node}: {first.command}" if first and first.node and not first.condition else ""
+    return first.located_command if first and first.node and not first.condition else ""
 
 
 def _default_command(procedure: Procedure[Any], outcome: Outcome[Any]) -> str:

@@ -18,7 +18,6 @@ from pvefleet.core.findings.quorum import SPLIT_BRAIN
 from pvefleet.core.findings.replication import GUEST_NOT_AT_JOB_SOURCE
 from pvefleet.core.program import PROGRAM
 from pvefleet.features.status.command import cluster_status
-from pvefleet.model.advice.symptoms import causes_first
 from tests.journeys.ha_recovery import HOME, HaRecovery
 from tests.journeys.operator import STATUS, Operator
 from tests.support.fleets import fleet_of
@@ -157,11 +156,11 @@ def test_last_line_does_not_change_with_each_retry_of_the_job(
 def test_imminent_loss_comes_before_a_dead_node_but_not_before_a_split_brain(kind: Kind) -> None:
     down, loss, split = NODE_DOWN.finding("pve02", ""), kind.finding("100", ""), SPLIT_BRAIN.finding("lab", "")
 
-    assert causes_first([down, loss]) == [loss, down]
-    assert causes_first([split, down, loss])[0] == split
+    assert next_step([down, loss]) == next_step([loss]) != next_step([down])
+    assert next_step([split, down, loss]) == next_step([split]) != next_step([loss])
 
 
 def test_job_that_the_scheduler_has_yet_to_adopt_does_not_come_before_a_dead_node() -> None:
     findings = [NODE_DOWN.finding("pve02", ""), GUEST_NOT_AT_JOB_SOURCE.finding("100-0", "")]
 
-    assert causes_first(findings) == findings
+    assert next_step(findings) == next_step(findings[:1]) != next_step(findings[1:])

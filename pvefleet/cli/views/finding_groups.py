@@ -7,10 +7,12 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
+from pvefleet.cli.views.translation import _
 from pvefleet.core.advice import Fix, remark
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.formatting import listed
+from pvefleet.model.advice.last_line import common_fix
 
 MAX_EVIDENCE_LINES = 8
 """The maximum number of evidence lines shown for a merged finding."""
@@ -18,8 +20,6 @@ _MERGE_THRESHOLDS = {Severity.CRITICAL: 10, Severity.WARNING: 5, Severity.INFO: 
 """From this number on, even dissimilar findings with the same code are merged. Critical findings are merged later."""
 _MAX_NAMES = 6
 """The maximum number of names in a sentence."""
-_MAX_HOSTS = 32
-"""The maximum number of names in a command, which is the size of the largest cluster."""
 _NAME = "\0"
 """The placeholder for a finding's subject in texts that are compared."""
 _NAME_START, _NAME_END = re.compile(r"(?<![\w.-])"), re.compile(r"(?![\w-]|\.\w)")
@@ -33,11 +33,6 @@ class FindingGroup:
     finding: Finding
     names: str
     members: tuple[Finding, ...]
-
-
-def _(text: str) -> str:
-    """Mark a text for translation; it is looked up when it is printed."""
-    return text
 
 
 def group_findings(
@@ -64,7 +59,7 @@ def group_findings(
 
 def _split_by_fix(group: list[Finding]) -> list[list[Finding]]:
     """Return the parts of *group* whose fixes differ only in the subject, or all of it if there are too many parts."""
-    if len(group) == 1 or _fix_for_all(group) is not None:
+    if len(group) == 1 or common_fix(group) is not None:
         return [group]
     parts: dict[Fix, list[Finding]] = {}
     for finding in group:
@@ -163,28 +158,10 @@ def _evidence(group: Sequence[Finding], names: Sequence[str]) -> list[str]:
     return list(dict.fromkeys(lines))
 
 
-def _fix_for_all(group: Sequence[Finding]) -> Fix | None:
-    """Return the one fix that repairs all findings of *group*, or None if each finding needs its own."""
-    first = group[0]
-    if all(finding.fix == first.fix for finding in group):
-        return first.advice
-    all_hosts = ",".join(list(dict.fromkeys(map(_name, group)))[:_MAX_HOSTS])
-
-    def for_all_hosts(finding: Finding) -> Fix:
-        own = ("-H", _name(finding))
-        return tuple(
-            step.map_call(lambda call: call.on(all_hosts) if call.arguments[:2] == own else call)
-            for step in finding.advice
-        )
-
-    fix = for_all_hosts(first)
-    return fix if all(for_all_hosts(finding) == fix for finding in group) else None
-
-
 def _with_common_fix(group: Sequence[Finding], translate: Callable[[str], str]) -> Finding:
     """Return the first finding of *group* with a fix that accounts for the others."""
     first = group[0]
-    if (fix := _fix_for_all(group)) is not None:
+    if (fix := common_fix(group)) is not None:
         return first if fix == first.advice else first.with_advice(fix)
     others = list(dict.fromkeys(finding.subject for finding in group if finding.subject != first.subject))
     masked = _masked_fix(first)

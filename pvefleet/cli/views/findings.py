@@ -18,6 +18,7 @@ from pvefleet.cli.views.console import (
     shows_all_columns,
 )
 from pvefleet.cli.views.finding_groups import MAX_EVIDENCE_LINES, group_findings
+from pvefleet.cli.views.translation import _
 from pvefleet.core.advice import fix_parts
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.catalogue import kind_by_code
@@ -27,13 +28,6 @@ Translate = Callable[[str], str]
 
 STYLE = {Severity.CRITICAL: "bad", Severity.WARNING: "warn", Severity.INFO: "hint"}
 _INDENT = 10
-
-
-def _(text: str) -> str:
-    """Mark a text for translation; it is looked up when it is printed."""
-    return text
-
-
 _KINDS = {Severity.CRITICAL: _("critical finding"), Severity.WARNING: _("warning"), Severity.INFO: _("note")}
 
 

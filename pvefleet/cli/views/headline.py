@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any
 
 from pvefleet.cli.views.finding_groups import group_findings
-from pvefleet.core.advice import Fix, next_steps, run_next
+from pvefleet.core.advice import Fix, run_next
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.evidence import EvidenceReport
-from pvefleet.core.finding import Finding, Severity
+from pvefleet.core.finding import Severity
 from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.findings.rescue import failover_command
 from pvefleet.core.formatting import count
 from pvefleet.core.report import ClusterReport, QuorumRow
-from pvefleet.model.advice.symptoms import causes_first
+from pvefleet.model.advice.last_line import last_line
 
 _NAMES_PREFIX = re.compile(r"(?:guests )?\S+(?:, \S+)*(?: and \d+ more)?: ")
 """The list of names that precedes a message about them."""
@@ -64,10 +63,8 @@ def headline(report: Any) -> Headline | None:
 
 
 def _of_cluster(report: ClusterReport) -> Headline:
-    name, advice = (
-        report.cluster or report.here or "no cluster",
-        report.last_steps() or next_step(report.findings),
-    )
+    name = report.cluster or report.here or "no cluster"
+    advice = report.last_steps() or last_line(report.findings)
     if report.nodes_read == 0:
         text = f"no node could be read (0 of {report.nodes_total})"
         return Headline(Health.UNKNOWN, name, text, next=advice)
@@ -122,13 +119,10 @@ def _of_evidence(report: EvidenceReport) -> Headline:
         return Headline(Health.OK, report.cluster, f"{proof.node} is confirmed down", next=run_next(step))
     health = Health.CRITICAL if proof.alive else Health.WARNING
     text = proof.findings[0].message if proof.findings else f"{proof.node} is not confirmed down"
-    return Headline(health, report.cluster, text, next=next_step(proof.findings))
+    return Headline(health, report.cluster, text, next=last_line(proof.findings))
 
 
-def next_step(findings: Sequence[Finding]) -> Fix:
-    """Return the start of the fix of the first finding that has a cause, or else of the first finding."""
-    ordered = (group.finding for group in group_findings(causes_first(findings)))
-    return next(filter(None, (next_steps(finding.advice, finding.code) for finding in ordered)), ())
+next_step = last_line
 
 
 def shortened_text(head: Headline, width: int) -> str:

@@ -17,7 +17,6 @@ from pvefleet.cli.views.console import (
     shows_all_columns,
 )
 from pvefleet.cli.views.findings import print_findings
-from pvefleet.cli.views.headline import next_step
 from pvefleet.cli.views.rows import Cell, Column, print_rows
 from pvefleet.cli.views.run_advice import is_resumed_by_runbook, print_run_advice
 from pvefleet.cli.views.step_failure import print_failure
@@ -42,6 +41,7 @@ from pvefleet.engine.reports.runs import (
     ShownRun,
     TakenRisk,
 )
+from pvefleet.model.advice.last_line import last_line
 
 _PHASES = {
     "waiting": ("not started", "unseen"),
@@ -112,7 +112,7 @@ def print_plan(report: PlanReport, console: Console) -> None:
     if report.confirmation and report.steps and not report.refusals and report.next_command:
         # Without a next command the prompt follows, and shows the text itself.
         print_command(report.confirmation, console, lead="confirmation text: ")
-    fallback = next_step(report.blocking_findings or report.findings) if report.refusals else ()
+    fallback = last_line(report.blocking_findings or report.findings, is_refusal=True) if report.refusals else ()
     print_next_steps(report.advice or run_next(report.next_command) or fallback, console)
 
 

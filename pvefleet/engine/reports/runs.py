@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
-from pvefleet.core.advice import NextStep, hint_text
+from pvefleet.core.advice import Fix, NextStep, hint_text
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.core.stored_names import NOT_STORED
@@ -149,6 +149,11 @@ class PlanReport:
     advice: tuple[NextStep, ...] = ()
     similar_lanes: bool = field(default=False, metadata=NOT_STORED)
     """See :class:`Details`."""
+
+    def ending_with(self, advice: Fix) -> PlanReport:
+        """Return the plan with *advice*. If that ends with a command, it becomes the next command."""
+        command = advice[-1].located_command if advice else ""
+        return replace(self, advice=advice, next_command=command or self.next_command)
 
     @property
     def blocking_findings(self) -> tuple[Finding, ...]:

@@ -2,31 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import TypedDict
 
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.backups import BACKUP_AGE_UNKNOWN
-from pvefleet.core.findings.config import AUTHKEYS_DIFFER, CONF_COPIES_DIFFER, CONF_FAILS_RESTART, CONF_VERSIONS_DIFFER
+from pvefleet.core.findings.config import CONF_FAILS_RESTART
 from pvefleet.core.findings.guests import STORAGE_SNAPSHOTS_UNREAD
-from pvefleet.core.findings.links import LINK_DOWN
-from pvefleet.core.findings.node import UNREACHABLE_BUT_MEMBER
 from pvefleet.core.findings.output import OUTPUT_UNPARSABLE, SOURCE_NOT_RECORDED
-from pvefleet.core.findings.pmxcfs import PMXCFS_HANGS, PMXCFS_NOT_RUNNING
-from pvefleet.core.findings.quorum import (
-    COROSYNC_NOT_RUNNING,
-    EXPECTED_VOTES_SET_MANUALLY,
-    QDEVICE_NOT_CONNECTED,
-    QDEVICE_NOT_RUNNING,
-)
 from pvefleet.core.findings.replication import REPLICATION_STATE_UNKNOWN
-from pvefleet.features.reporting.saved_copy import for_saved_copy
 from pvefleet.features.reporting.unknown_causes import with_fallback
 from pvefleet.model.advice.advice_facts import with_advice_facts
-from pvefleet.model.advice.cautions import with_caution
-from pvefleet.model.advice.prerequisites import with_prerequisite
+from pvefleet.model.advice.fixes import advise
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import reported_guests
 from pvefleet.model.nodes.health import invalid_conf_files
@@ -69,22 +58,7 @@ def common_fields(
         timeouts_reported: whether *findings* already cover the sources that timed out, as far as the operator requested
             them.
     """
-    # Sections can share a source, and services a cause, so several checks can yield the same finding.
-    findings = tuple(dict.fromkeys(findings))
-    findings += () if timeouts_reported else tuple(timeout_findings(cluster, findings))
-    complete = with_advice_facts(cluster)
-    explained = adjust_for_overload(cluster, explain_stopped_services(complete, tuple(merge_timeouts(findings))))
-    diagnosed = with_fallback(complete, [with_prerequisite(complete, finding) for finding in explained])
-    adjusted = [with_caution(complete, finding) for finding in diagnosed]
-    if cluster.saved_copy.caveats or (
-        cluster.is_config_only and any(found.code in _UNREAD_STATE for found in adjusted)
-    ):
-        adjusted = [
-            *(finding for finding in adjusted if finding.code not in _UNREAD_STATE),
-            live_state_finding(cluster),
-        ]
-    adjusted = [for_saved_copy(cluster, finding) for finding in adjusted]
-    ordered = sort_by_severity(_merge_missing_data((*_not_recorded_findings(cluster), *in_repair_order(adjusted))))
+    ordered = sort_by_severity(advise(cluster, _consolidated(cluster, findings, timeouts_reported)))
     nodes_read = len(cluster.responding_nodes) if nodes_read is None else nodes_read
     codes = {(finding.code, finding.subject) for finding in ordered}
     unparsable |= any(
@@ -104,6 +78,20 @@ def common_fields(
         "is_config_only": cluster.is_config_only,
         "guests_known": reported_guests(cluster).is_read,
     }
+
+
+def _consolidated(cluster: Cluster, findings: Iterable[Finding], timeouts_reported: bool) -> Sequence[Finding]:
+    """Return what the report has found: one finding for each cause, and for what could not be read."""
+    # Sections can share a source, and services a cause, so several checks can yield the same finding.
+    found = list(dict.fromkeys(findings))
+    found += () if timeouts_reported else tuple(timeout_findings(cluster, found))
+    complete = with_advice_facts(cluster)
+    explained = explain_stopped_services(complete, tuple(merge_timeouts(found)))
+    found = with_fallback(complete, tuple(adjust_for_overload(cluster, explained)))
+    lacks_live_state = cluster.is_config_only and any(finding.code in _UNREAD_STATE for finding in found)
+    if lacks_live_state or cluster.saved_copy.caveats:
+        found = [*(finding for finding in found if finding.code not in _UNREAD_STATE), live_state_finding(cluster)]
+    return _merge_missing_data((*_not_recorded_findings(cluster), *found))
 
 
 def live_state_finding(cluster: Cluster) -> Finding:
@@ -160,36 +148,3 @@ def _exit_code(findings: tuple[Finding, ...], nodes_read: int, unparsable: bool)
         ExitCode.WARNING: Severity.WARNING in severities,
     }
     return worst_exit([code for code, applies in codes.items() if applies])
-
-
-def _copies_corosync_files(finding: Finding) -> bool:
-    """Check that the fix copies a file from another node. The reference copy and the SSH keys are in /etc/pve."""
-    return finding.code in (AUTHKEYS_DIFFER, CONF_FAILS_RESTART, CONF_VERSIONS_DIFFER) or any(
-        step.task == "cluster.refresh-node" or step.effect == "copies from a node" for step in finding.advice
-    )
-
-
-def _reloads_corosync(finding: Finding) -> bool:
-    """Check that the fix restores expected votes, which needs every node and link, and one corosync.conf."""
-    return finding.code == EXPECTED_VOTES_SET_MANUALLY
-
-
-_BLOCKS: Mapping[str, Callable[[Finding], bool]] = {
-    PMXCFS_NOT_RUNNING: _copies_corosync_files,
-    PMXCFS_HANGS: _copies_corosync_files,
-    CONF_FAILS_RESTART: lambda finding: finding.code == COROSYNC_NOT_RUNNING and not _copies_corosync_files(finding),
-    **dict.fromkeys((UNREACHABLE_BUT_MEMBER, LINK_DOWN, CONF_COPIES_DIFFER), _reloads_corosync),
-    QDEVICE_NOT_RUNNING: lambda finding: finding.code == QDEVICE_NOT_CONNECTED,
-}
-"""For each code, a test of whether the problem keeps the fix of another finding from working."""
-
-
-def in_repair_order(findings: Sequence[Finding]) -> list[Finding]:
-    """Return *findings* with each problem in front of the first finding whose fix it blocks."""
-    ordered = list(findings)
-    # The codes at the top of the table move last, so that they stay in front of the others.
-    for code, blocks in reversed(list(_BLOCKS.items())):
-        if any(finding.code == code for finding in ordered):
-            first = next((index for index, finding in enumerate(ordered) if blocks(finding)), len(ordered))
-            ordered[first:] = sorted(ordered[first:], key=lambda finding: finding.code != code)
-    return ordered

@@ -1,4 +1,4 @@
-"""The fallback for findings without a known cause: name the failing object, and advise more than a repetition.
+"""The fallback for findings without a known cause: name the failing object, and how to investigate it.
 
 :attr:`Kind.fails` decides which findings it covers. :mod:`pvefleet.features.status.suspects` adds their suspects.
 """
@@ -12,7 +12,6 @@ from dataclasses import replace
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.finding import Finding, Severity
-from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.formatting import selector_for
 from pvefleet.core.task_call import TaskCall
 from pvefleet.model.cluster import Cluster
@@ -25,7 +24,7 @@ _GUESTS = (ObjectKind.VM, ObjectKind.CONTAINER)
 def with_fallback(cluster: Cluster, findings: Sequence[Finding]) -> list[Finding]:
     """Return *findings* with their failing objects, and one finding for each error. A second call changes nothing."""
     located = [_with_failure(cluster, finding) for finding in findings]
-    return [_with_more_than_a_repetition(finding) for finding in _merge_same_errors(located)]
+    return [_with_investigation(finding) for finding in _merge_same_errors(located)]
 
 
 def _with_failure(cluster: Cluster, finding: Finding) -> Finding:
@@ -82,34 +81,20 @@ def _merged(group: Sequence[Finding]) -> Finding:
     return merged
 
 
-def _with_more_than_a_repetition(finding: Finding) -> Finding:
+def _with_investigation(finding: Finding) -> Finding:
+    """Add the steps that show more than the report. The probes that change nothing have been quoted already."""
     failure = finding.failure
-    if failure is None or not failure.is_lasting or _REPAIR in finding.advice:
+    if failure is None or not failure.is_lasting:
         return finding
-    first = finding.advice[0] if finding.advice else None
-    # A prerequisite or a cause that explains the whole cluster's state has replaced the fix in the meantime.
-    if not (
-        kind_by_code(finding.code).has_generic_fix(finding)
-        or (first and first.effect in ("starts a unit", "restarts a unit"))
-    ):
-        return finding
-    return finding.with_advice((*_investigation(failure), _REPAIR, *finding.advice))
-
-
-def steps_before_a_repetition(finding: Finding) -> Fix:
-    """Return the steps that the fallback has put in front of the fix of *finding*."""
-    if finding.failure is None or _REPAIR not in finding.advice:
-        return ()
-    return (*_investigation(finding.failure), _REPAIR)
-
-
-def _investigation(failure: Failure) -> Fix:
-    """Return the steps that show more than the report. The probes that change nothing have been quoted already."""
     # A healthy cluster.status does not pay for this import.
     from pvefleet.features.changes.probes import probes
 
     node = failure.nodes[0]
+    steps = [probe.step for probe in probes(failure) if failure.kind is ObjectKind.CONTAINER and not failure.reason]
     changes = pvefleet_step(f"Show what has changed on {node}", TaskCall("cluster.changes", node))
-    if failure.kind is ObjectKind.CONTAINER and not failure.reason:
-        return (*(probe.step for probe in probes(failure)), changes)
-    return (changes,)
+    return replace(finding, investigation=(*steps, changes, _REPAIR))
+
+
+def steps_before_a_repetition(finding: Finding) -> Fix:
+    """Return the steps that the fallback has put in front of the fix of *finding*."""
+    return finding.investigation if _REPAIR in finding.advice else ()

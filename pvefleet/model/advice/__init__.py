@@ -1,1 +1,1 @@
-"""Fixes that depend on the whole cluster's state: common causes, prerequisites and votes."""
+"""Advice that depends on more than one check: ``fixes.advise`` adapts each fix, and ``last_line`` chooses one."""

@@ -51,7 +51,10 @@ def with_common_cause(facts: ClusterFacts, finding: Finding) -> Finding:
         return finding
     lines = (f"cause: {cause.message}", *cause.evidence) if cause.message else ()
     evidence = dict.fromkeys((*finding.evidence, *lines))
-    return replace(finding, evidence=tuple(evidence)).with_advice(cause.advice)
+    # The search for suspects prefers the files that the errors name.
+    errors = dict.fromkeys((*finding.failure.errors, *lines)) if finding.failure else {}
+    failure = finding.failure and replace(finding.failure, errors=tuple(errors))
+    return replace(finding, evidence=tuple(evidence), failure=failure).with_advice(cause.advice)
 
 
 def _forces_quorum(step: NextStep) -> bool:

@@ -14,7 +14,6 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.core.task_traits import traits_of
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.model.advice.common_cause import with_common_cause
 from pvefleet.model.membership import is_split_without_quorum, membership
 from pvefleet.model.nodes.reinstalled import reinstalled_nodes
 from pvefleet.model.nodes.separated import separated_nodes
@@ -22,12 +21,11 @@ from pvefleet.model.replicas.unreplicated import endangered_by_power_on, is_powe
 from pvefleet.model.runs import open_run
 
 
-def with_prerequisite(facts: ClusterFacts, finding: Finding, *, planned_task: str = "") -> Finding:
+def with_prerequisite(facts: ClusterFacts, finding: Finding, planned_task: str) -> Finding:
     """Return *finding* with a fix that begins with whatever must be done before its command is accepted.
 
     A command that repeats the *planned_task* is left alone: the plan's own findings list the blockers of that task.
     """
-    finding = with_common_cause(facts, finding)
     # This fix states its own condition.
     steps = () if finding.code == LOCK_MAY_BE_IN_USE else finding.advice
     first = next(filter(None, (_prerequisite(facts, step) for step in steps if step.task != planned_task)), ())

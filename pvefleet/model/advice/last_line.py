@@ -1,9 +1,13 @@
-"""Choose the finding whose fix comes next: a finding that has a cause goes before one that only reports a symptom."""
+"""Choose the last line of a report or a plan. Operators run that line without reading the rest.
+
+A rule about which fix comes first, or about what the last line must never be, belongs here.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
+from pvefleet.core.advice import Fix, next_steps, remark, with_safe_end
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings import guests, ha, held_guests, jobs, links, node, quorum, replication
 from pvefleet.core.findings.catalogue import kind_by_code
@@ -20,11 +24,67 @@ _SYMPTOMS = frozenset(
 )
 """The generic fix of these kinds repairs no fault. It reads a log, waits, retries, or ends an intended state."""
 
+_MAX_HOSTS = 32
+"""The maximum number of names in a command, which is the size of the largest cluster."""
 _CRITICAL_HA_PREFIX = "HAV-E-"
 _IMMINENT_LOSSES = frozenset({guests.IMPORT_PENDING, jobs.REPLICATION_OVERWRITES_DATA})
 """Proxmox VE destroys this data by itself, at any moment."""
 _ALREADY_DIVERGING = frozenset({quorum.SPLIT_BRAIN, guests.RUNS_ON_SEVERAL_NODES})
 """These faults are damaging data already, so nothing goes before them."""
+
+
+def last_line(
+    findings: Sequence[Finding], *, is_refusal: bool = False, default: Fix = (), hazards: Sequence[Finding] = ()
+) -> Fix:
+    """Return the steps that end a screen: the start of the most urgent fix. The last step never accepts a risk.
+
+    Args:
+        is_refusal: whether *findings* block a change. A risk that could be accepted then comes last.
+        default: the steps to take if no finding asks for an action.
+        hazards: the findings about the offline nodes of a rescue whose return would overwrite data. That data is
+            protected last, which is first for an operator who runs only the last line.
+    """
+    ordered = _by_urgency(findings)
+    if is_refusal:
+        ordered.sort(key=lambda finding: finding.acceptable)
+    first = next((finding for finding in ordered if _start_of_fix(finding, finding.advice)), None)
+    steps = _start_of_fix(first, _fix_for_all_alike(first, ordered)) if first else default
+    protection = next_steps(hazards[0].advice) if hazards else ()
+    if begins_with_protection(protection):
+        steps = (*steps, *protection)
+    elif protection:
+        # Only a running job is left, which no command ends.
+        steps = (remark(protection[0].text), *steps)
+    return with_safe_end(steps)
+
+
+def _start_of_fix(finding: Finding, fix: Fix) -> Fix:
+    return next_steps([step for step in fix if step not in finding.done], finding.code)
+
+
+def _fix_for_all_alike(first: Finding, findings: Sequence[Finding]) -> Fix:
+    """Return the fix of *first*, for all nodes that have the same problem and need the same fix."""
+    alike = [finding for finding in findings if finding.code == first.code and common_fix((first, finding))]
+    return common_fix(alike) or first.advice
+
+
+def common_fix(findings: Sequence[Finding]) -> Fix | None:
+    """Return the one fix that repairs all *findings*, or None if their fixes differ in more than the ``-H`` option."""
+    fixes = {finding.advice for finding in findings}
+    if len(fixes) > 1:
+        hosts = list(dict.fromkeys(map(_host, findings)))[:_MAX_HOSTS]
+        fixes = {_on_hosts(finding, ",".join(hosts)) for finding in findings}
+    return fixes.pop() if len(fixes) == 1 else None
+
+
+def _host(finding: Finding) -> str:
+    """Return the node of a subject such as ``pve02`` or ``pve02/link1``."""
+    return finding.subject.partition("/")[0]
+
+
+def _on_hosts(finding: Finding, hosts: str) -> Fix:
+    own = _host(finding)
+    return tuple(step.map_call(lambda call: call.on(hosts) if call.hosts == own else call) for step in finding.advice)
 
 
 def _protects_data(finding: Finding) -> bool:
@@ -34,7 +94,7 @@ def _protects_data(finding: Finding) -> bool:
     return finding.code in _IMMINENT_LOSSES or begins_with_protection(finding.advice)
 
 
-def is_symptom(finding: Finding) -> bool:
+def _is_symptom(finding: Finding) -> bool:
     """Check that *finding* names no cause. A check that knows the cause replaces the generic fix of the kind."""
     return finding.code in _SYMPTOMS and kind_by_code(finding.code).has_generic_fix(finding)
 
@@ -48,19 +108,18 @@ def _is_dead_node_with(finding: Finding, task: str) -> bool:
     return finding.code == node.NODE_DOWN and _first_task(finding) == task
 
 
-def causes_first(findings: Sequence[Finding]) -> list[Finding]:
+def _by_urgency(findings: Sequence[Finding]) -> list[Finding]:
     """Return *findings* in the order in which their fixes are advised. Notes ask for no action, so they come last.
 
     A fix that protects data comes first, because any other fix may be refused or may take long.
     A symptom gives way to a finding with a cause that has the same severity or the same subject.
     A dead node that is left to HA gives way to a critical HA finding, which says why its guests are still down.
     A dead node that only awaits its repair gives way to a salvage on another node, which lets replication continue.
-    The steps that are done are left out.
     """
     problems = [finding for finding in findings if finding.severity is not Severity.INFO]
     is_ha_stuck = any(finding.code.startswith(_CRITICAL_HA_PREFIX) for finding in problems)
     left_to_ha = [finding for finding in problems if is_ha_stuck and _is_dead_node_with(finding, "ha.status")]
-    causes = [finding for finding in problems if not is_symptom(finding) and finding not in left_to_ha]
+    causes = [finding for finding in problems if not _is_symptom(finding) and finding not in left_to_ha]
     severities, subjects = {cause.severity for cause in causes}, {cause.subject for cause in causes}
     # A held guest may wait for a decision, which must not keep another guest off.
     has_start = any(finding.code == held_guests.START_OWED for finding in problems)
@@ -77,12 +136,6 @@ def causes_first(findings: Sequence[Finding]) -> list[Finding]:
             return 2
         if finding.advice in of_holds or (can_salvage and _is_dead_node_with(finding, "node.why")):
             return 1
-        return int(is_symptom(finding) and (finding.severity in severities or finding.subject in subjects))
+        return int(_is_symptom(finding) and (finding.severity in severities or finding.subject in subjects))
 
-    return [_remaining(finding) for finding in sorted(findings, key=position)]
-
-
-def _remaining(finding: Finding) -> Finding:
-    if not finding.done:
-        return finding
-    return finding.with_advice(step for step in finding.advice if step not in finding.done)
+    return sorted(findings, key=position)
