@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pvefleet.core.advice import manual_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
+from pvefleet.core.findings.quorum import LOWER_EXPECTED_VOTES
 from pvefleet.core.statements import off_option
 from pvefleet.core.task_call import TaskCall
 
@@ -21,11 +22,7 @@ GUEST_NEEDS_QUORUM = Kind(
     "Proxmox VE starts no guest without quorum, and HA accepts no request. Only non-HA guests can be shut down or "
     "stopped.",
     manual_step("Bring the missing nodes back online"),
-    pvefleet_step(
-        "lower expected votes",
-        TaskCall("cluster.expected {votes}"),
-        condition="If the missing nodes are confirmed down and cannot be started",
-    ),
+    LOWER_EXPECTED_VOTES,
 )
 
 GUEST_RUNS_ELSEWHERE = Kind(

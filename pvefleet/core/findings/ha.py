@@ -7,6 +7,12 @@ from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.task_call import TaskCall
 
+_CHECK_LRM = native_step(
+    "Check the LRM on {subject}",
+    "systemctl status pve-ha-lrm watchdog-mux; journalctl -u pve-ha-lrm -n 50",
+    node="{subject}",
+)
+
 NO_CRM_MASTER = Kind(
     "HAV-E-0001",
     "no active CRM master",
@@ -23,11 +29,7 @@ LRM_UNRESPONSIVE = Kind(
     "The LRM of a cluster member is not updating its status. The node's HA resources are not monitored, and HA "
     "commands for them are not executed.",
     remark("Never kill the LRM: the watchdog would reset the node"),
-    native_step(
-        "Check the LRM on {subject}",
-        "systemctl status pve-ha-lrm watchdog-mux; journalctl -u pve-ha-lrm -n 50",
-        node="{subject}",
-    ),
+    _CHECK_LRM,
     fails=ObjectKind.SERVICE,
 )
 
@@ -320,11 +322,7 @@ IDLE_LRM_UNRESPONSIVE = Kind(
     "HAV-W-0030",
     "LRM is unresponsive on a node without HA resources",
     "The LRM is not updating its status, so HA cannot start a guest on the node.",
-    native_step(
-        "Check the LRM on {subject}",
-        "systemctl status pve-ha-lrm watchdog-mux; journalctl -u pve-ha-lrm -n 50",
-        node="{subject}",
-    ),
+    _CHECK_LRM,
     acceptable=True,
     fails=ObjectKind.SERVICE,
 )

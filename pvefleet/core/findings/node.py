@@ -8,6 +8,11 @@ from pvefleet.core.findings.kind import Kind
 from pvefleet.core.findings.rescue import FAIL_OVER
 from pvefleet.core.task_call import TaskCall
 
+_PREPARE_LATER = pvefleet_step(
+    "make SSH login independent of pmxcfs",
+    TaskCall("-H {subject} node.prepare"),
+    condition="When the node has recovered",
+)
 FIND_CAUSE = pvefleet_step("", TaskCall("node.why {subject}"), condition="To find the cause")
 
 NODE_DOWN = Kind(
@@ -70,11 +75,7 @@ LOGIN_REFUSED = Kind(
         TaskCall("runbook.show pmxcfs-will-not-start --set node={subject}"),
         condition="If the start fails for another reason",
     ),
-    pvefleet_step(
-        "make SSH login independent of pmxcfs",
-        TaskCall("-H {subject} node.prepare"),
-        condition="When the node has recovered",
-    ),
+    _PREPARE_LATER,
     fails=ObjectKind.LOGIN,
 )
 
@@ -93,11 +94,7 @@ LOGIN_HANGS = Kind(
         node="{subject}",
         condition="If the CPUs are idle",
     ),
-    pvefleet_step(
-        "make SSH login independent of pmxcfs",
-        TaskCall("-H {subject} node.prepare"),
-        condition="When the node has recovered",
-    ),
+    _PREPARE_LATER,
 )
 
 KEY_FILE_UNUSABLE = Kind(

@@ -5,6 +5,10 @@ from pvefleet.core.findings.kind import Kind
 from pvefleet.core.statements import off_option
 from pvefleet.core.task_call import TaskCall
 
+_BACK_UP_SECRETS = pvefleet_step(
+    "", TaskCall("cluster.backup --with-secrets --to backups"), condition="To make such backups in future"
+)
+
 NOT_FRESH = Kind(
     "NRS-E-0001",
     "the host is not a fresh installation",
@@ -50,9 +54,7 @@ SECRETS_MISSING = Kind(
     "storage keys must be set again, and encrypted backups cannot be read without another copy of their key. Files "
     "and settings that are not on the allow list must be entered again.",
     manual_step("Use a backup with secrets if there is one"),
-    pvefleet_step(
-        "", TaskCall("cluster.backup --with-secrets --to backups"), condition="To make such backups in future"
-    ),
+    _BACK_UP_SECRETS,
     acceptable=True,
 )
 
@@ -140,9 +142,7 @@ SETTINGS_WITHHELD = Kind(
     "as the hook commands of a network interface. The incomplete files replace those of the new installation.",
     manual_step("Use a backup with secrets if there is one"),
     manual_step("accept this finding, and enter the settings again after the restore", condition="Otherwise"),
-    pvefleet_step(
-        "", TaskCall("cluster.backup --with-secrets --to backups"), condition="To make such backups in future"
-    ),
+    _BACK_UP_SECRETS,
     acceptable=True,
 )
 

@@ -7,6 +7,13 @@ from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.task_call import TaskCall
 
+_RESTART_IF_IT_LASTS = native_step(
+    "restart pmxcfs on {subject}",
+    "systemctl restart pve-cluster",
+    node="{subject}",
+    condition="If this lasts longer than ten seconds",
+)
+
 PMXCFS_NOT_RUNNING = Kind(
     "PMX-E-0001",
     "pmxcfs is not running",
@@ -42,12 +49,7 @@ PMXCFS_DISCONNECTED = Kind(
     "pmxcfs is disconnected from the other nodes",
     "The node is a corosync member, but pmxcfs on the other nodes lists it as offline. Changes to /etc/pve are not "
     "synchronized between them.",
-    native_step(
-        "restart pmxcfs on {subject}",
-        "systemctl restart pve-cluster",
-        node="{subject}",
-        condition="If this lasts longer than ten seconds",
-    ),
+    _RESTART_IF_IT_LASTS,
     acceptable=True,
     fails=ObjectKind.SERVICE,
 )
@@ -57,12 +59,7 @@ PMXCFS_READ_ONLY = Kind(
     "/etc/pve is read-only although the node is quorate",
     "pmxcfs normally becomes writable a few seconds after corosync gains quorum. If it stays read-only, it has lost "
     "its connection to corosync.",
-    native_step(
-        "restart pmxcfs on {subject}",
-        "systemctl restart pve-cluster",
-        node="{subject}",
-        condition="If this lasts longer than ten seconds",
-    ),
+    _RESTART_IF_IT_LASTS,
     acceptable=True,
 )
 

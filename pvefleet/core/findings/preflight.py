@@ -6,6 +6,8 @@ from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.task_call import TaskCall
 
+_REPEAT_PRE_CHECKS = pvefleet_step("Then repeat the pre-checks", TaskCall("-H {nodes} cluster.preflight"))
+
 NO_SUCH_CLUSTER = Kind(
     "PFL-E-0001",
     "cluster does not exist yet",
@@ -232,7 +234,7 @@ COROSYNC_UDP_BLOCKED = Kind(
     "The node would be added to the nodelist but never come online, and the join would wait for quorum indefinitely.",
     manual_step("Allow UDP between the nodes, one port per link starting at 5405"),
     manual_step("Check firewalls, VLANs and routes"),
-    pvefleet_step("Then repeat the pre-checks", TaskCall("-H {nodes} cluster.preflight")),
+    _REPEAT_PRE_CHECKS,
 )
 
 API_PORT_CLOSED = Kind(
@@ -251,10 +253,7 @@ MTU_MISMATCH = Kind(
     "The path between the nodes has a smaller MTU than their interfaces. Corosync adapts to this, but storage and "
     "migration traffic stalls.",
     manual_step("Set the same MTU on all interfaces and switches of the link"),
-    pvefleet_step(
-        "Then repeat the pre-checks",
-        TaskCall("-H {nodes} cluster.preflight"),
-    ),
+    _REPEAT_PRE_CHECKS,
     acceptable=True,
 )
 
@@ -264,10 +263,7 @@ LATENCY_TOO_HIGH = Kind(
     "Corosync works well with a latency of up to 5 ms between all nodes. At 10 ms or more, a cluster of more than "
     "three nodes is unlikely to be stable.",
     manual_step("Give corosync a dedicated network without storage or backup traffic"),
-    pvefleet_step(
-        "Then repeat the pre-checks",
-        TaskCall("-H {nodes} cluster.preflight"),
-    ),
+    _REPEAT_PRE_CHECKS,
     acceptable=True,
 )
 
@@ -276,7 +272,7 @@ NETWORK_UNMEASURED = Kind(
     "latency and MTU could not be measured",
     "The target node does not reply to ping. Corosync packets may still arrive.",
     manual_step("Allow ICMP echo between the nodes"),
-    pvefleet_step("Then repeat the pre-checks", TaskCall("-H {nodes} cluster.preflight")),
+    _REPEAT_PRE_CHECKS,
 )
 
 NAME_RESOLVES_WRONG_ON_PEER = Kind(
@@ -302,7 +298,7 @@ CONNECTIVITY_TEST_NOT_RUN = Kind(
     "It is unknown whether traffic from this node reaches the other nodes.",
     remark("The test needs python3 on {subject}"),
     manual_step("Fix the error shown in the evidence"),
-    pvefleet_step("Then repeat the pre-checks", TaskCall("-H {nodes} cluster.preflight")),
+    _REPEAT_PRE_CHECKS,
     acceptable=True,
 )
 
@@ -375,9 +371,6 @@ PACKET_LOSS = Kind(
     "packet loss on a corosync link",
     "Corosync retransmits lost packets, and declares a node failed if packets are lost too often.",
     manual_step("Check the cable, switch port, duplex setting and load of {subject}"),
-    pvefleet_step(
-        "Then repeat the pre-checks",
-        TaskCall("-H {nodes} cluster.preflight"),
-    ),
+    _REPEAT_PRE_CHECKS,
     acceptable=True,
 )

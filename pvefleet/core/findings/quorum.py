@@ -7,17 +7,19 @@ from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.task_call import TaskCall
 
+LOWER_EXPECTED_VOTES = pvefleet_step(
+    "lower expected votes",
+    TaskCall("cluster.expected {votes}"),
+    condition="If the missing nodes are confirmed down and cannot be started",
+)
+
 QUORUM_LOST = Kind(
     "QUO-E-0001",
     "quorum is lost",
     "No reachable node is quorate. /etc/pve is read-only, no guest can be started, and nodes with active HA resources "
     "fence themselves.",
     manual_step("Bring the missing nodes back online, starting with nodes that are only isolated"),
-    pvefleet_step(
-        "lower expected votes",
-        TaskCall("cluster.expected {votes}"),
-        condition="If the missing nodes are confirmed down and cannot be started",
-    ),
+    LOWER_EXPECTED_VOTES,
 )
 
 CLUSTER_PARTITIONED = Kind(
