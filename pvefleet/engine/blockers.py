@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import replace
 
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.task_call import TaskCall
@@ -50,7 +49,5 @@ def with_blocker_advice(report: RunReport, stops: Iterable[Stopped], observe: Ca
         else:
             text = f"the plan no longer matches the cluster; abort the run, and then repeat {report.procedure}"
             fix = (*fix, pvefleet_step(text, abort))
-    replaced = (resume, fix[-1].command)
-    kept = (step for step in report.advice if not (step.is_suggestion or step.command in replaced))
     later = () if fix[-1].command == resume else (pvefleet_step("resume the run", resume, condition=_CLEARED),)
-    return replace(report, advice=(*kept, *later, *fix), next_command=fix[-1].command)
+    return report.ending_with(*later, *fix)

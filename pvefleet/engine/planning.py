@@ -218,11 +218,13 @@ def plan(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept])
     lacks_premise = refusals and premise is None and not risks.blocking
     if lacks_premise or any(finding.code in _UNREAD_OR_FAILED for finding in risks.blocking):
         transient |= _has_timeout(cluster)
+    failed_gates: tuple[str, ...] = ()
     if not refusals:
         blocked = _blocked_first_steps(lanes, cluster)
         # If the lanes are independent, a lane that cannot start does not block the others.
         if blocked and (procedure.traits.stops_all or len(blocked) >= sum(not lane.final for lane in lanes)):
             refusals = [f"{step.id}: {verdict.why}" for step, verdict in blocked]
+            failed_gates = tuple(f"{step.title}: {verdict.why}" for step, verdict in blocked)
             transient = not any(verdict.final for _, verdict in blocked)
     steps = planned_steps(lanes, cluster)
     if not refusals and all(step.is_done(cluster) for step in steps_of(lanes)):
@@ -264,6 +266,7 @@ def plan(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept])
         impact=(*quorum_gains.describe(gains, cluster), *procedure.impact(premise, cluster)) if is_ready else (),
         packages=details.packages,
         similar_lanes=details.similar_lanes,
+        failed_gates=failed_gates,
     )
     if refusals:
         report = replace(report, next_command=explain or procedure.traits.status_command)
@@ -305,8 +308,9 @@ def planned_step(step: Step, lane: int) -> PlannedStep:
     """Return a step of the lane with this number as a plan shows it."""
     if isinstance(step, DecisionStep):
         return PlannedStep(step.id, step.title, (), step.gate_timeout, lane, False)
-    commands = tuple(f"{command.node}: {command.shown}" for command in commands_of(step))
-    return PlannedStep(step.id, step.title, commands, step.timeout, lane, step.transfers is not None)
+    actions = tuple((command.node, command.shown) for command in commands_of(step))
+    commands = tuple(f"{node}: {line}" for node, line in actions)
+    return PlannedStep(step.id, step.title, commands, step.timeout, lane, step.transfers is not None, actions)
 
 
 def _blocked_first_steps(lanes: Sequence[Lane], cluster: Cluster) -> list[tuple[Step, Verdict]]:

@@ -163,11 +163,8 @@ def without_repetition(report: RunReport, status_command: str) -> RunReport:
     if not (is_retry or (is_open and last == status_command)):
         return report
     retry = last if is_retry and isinstance(last, TaskCall) else TaskCall("run.resume", report.id)
-    closer_look = _closer_look(failure)
-    kept = (step for step in report.advice if not (step.is_suggestion or step.command in (retry, closer_look.command)))
     again = pvefleet_step("resume the run" if is_open else "repeat the change", retry, condition=_AFTER_FIX)
-    advice = tuple(dict.fromkeys((_FAILED_AGAIN, *kept, again, closer_look)))
-    return replace(report, advice=advice, next_command=closer_look.command)
+    return replace(report, advice=(_FAILED_AGAIN, *report.advice)).ending_with(again, _closer_look(failure))
 
 
 def _closer_look(failure: StepFailure) -> NextStep:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Sequence
+from itertools import groupby
 
 from rich.console import Console
 from rich.text import Text
@@ -127,13 +128,14 @@ def _print_planned_steps(report: PlanReport, console: Console) -> None:
         condition = " without progress" if step.follows_progress else ""
         timeout = f"  (timeout {duration(step.within)}{condition})" if wide else ""
         print_labeled(f"{number:>4}. ", "title", Text.assemble(step.title, (timeout, "unseen")), console)
-        for nodes, command in _merged_commands(step.commands) if number <= examples else ():
-            action = Text(f"{', '.join(nodes)}: {command}", "unseen")
+        # Consecutive identical commands share a line.
+        for command, alike in groupby(step.actions if number <= examples else (), key=lambda action: action[1]):
+            action = Text(f"{', '.join(node for node, _ in alike)}: {command}", "unseen")
             if contains_command_line(command):
                 console.print(Text.assemble("      ", action), soft_wrap=True)
             else:
                 print_labeled("      ", "", action, console)
-    if any(step.commands for step in report.steps[examples:]):
+    if any(step.actions for step in report.steps[examples:]):
         console.print(Text("--wide shows the commands of every step", "unseen"))
 
 
@@ -181,18 +183,6 @@ def _plan_status(report: PlanReport) -> Text:
 def _print_risks(risks: Sequence[TakenRisk], console: Console) -> None:
     for risk in risks:
         print_labeled("accepted risk: ", "warn", Text(f"{risk.code} {risk.subject}: {risk.reason}"), console)
-
-
-def _merged_commands(commands: Sequence[str]) -> list[tuple[list[str], str]]:
-    """Return the commands in order, each with its nodes. Consecutive identical commands are merged."""
-    found: list[tuple[list[str], str]] = []
-    for line in commands:
-        node, _, command = line.partition(": ")
-        if found and found[-1][1] == command:
-            found[-1][0].append(node)
-        else:
-            found.append(([node], command))
-    return found
 
 
 def _print_refusal(report: PlanReport, console: Console) -> None:

@@ -23,7 +23,7 @@ _LINE_ENDS = re.compile(r"\r\n?|\n")
 _MULTILINE_FIELDS = frozenset({"stdout", "stderr", "description"})
 """Fields that keep their newlines, because their views split them into lines."""
 _VERBATIM = _MULTILINE_FIELDS | {"lines", "diff", "argv", "command", "commands", "next_command", "fix", "confirmation"}
-_VERBATIM |= {"advice", "placeholders"}
+_VERBATIM |= {"actions", "advice", "placeholders"}
 """Fields with native output or with text to paste. Timestamps in them are not converted."""
 
 

@@ -32,6 +32,8 @@ class PlannedStep:
     within: float
     lane: int
     follows_progress: bool = False
+    actions: tuple[tuple[str, str], ...] = field(default=(), metadata=NOT_STORED)
+    """The node and the command line of each of *commands*."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,6 +151,8 @@ class PlanReport:
     advice: tuple[NextStep, ...] = ()
     similar_lanes: bool = field(default=False, metadata=NOT_STORED)
     """See :class:`Details`."""
+    failed_gates: tuple[str, ...] = field(default=(), metadata=NOT_STORED)
+    """If gates refuse the plan, the *refusals* with the title of each step instead of its ID."""
 
     def ending_with(self, advice: Fix) -> PlanReport:
         """Return the plan with *advice*. If that ends with a command, it becomes the next command."""
@@ -165,11 +169,9 @@ class PlanReport:
     def reasons(self) -> tuple[str, ...]:
         """The refusals as text: first the blocking findings with their keys, then those without a finding."""
         known = {f"{finding.code}:{finding.subject}" for finding in self.blocking_findings}
-        titles = {step.id: step.title for step in self.steps}
-        parts = [refusal.partition(": ") for refusal in self.refusals if refusal not in known]
         return (
             *(f"{finding.message} ({finding.code}:{finding.subject})" for finding in self.blocking_findings),
-            *(f"{titles.get(start, start)}{colon}{rest}" for start, colon, rest in parts),
+            *(self.failed_gates or (refusal for refusal in self.refusals if refusal not in known)),
         )
 
     @property
@@ -305,6 +307,12 @@ class RunReport:
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "next", tuple(map(hint_text, self.advice)))
+
+    def ending_with(self, *steps: NextStep) -> RunReport:
+        """Return the report with *steps* at the end of its advice, instead of its suggestions and their duplicates."""
+        commands = {step.command for step in steps if step.command}
+        kept = (step for step in self.advice if not (step.is_suggestion or step.command in commands))
+        return replace(self, advice=tuple(dict.fromkeys((*kept, *steps))), next_command=steps[-1].command)
 
     @property
     def exit_code(self) -> ExitCode:

@@ -27,7 +27,10 @@ from tests.support.report_output import present
 def test_only_a_wide_plan_has_timeouts_routine_notes_and_every_command(
     output: Output, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    steps = tuple(PlannedStep(str(vmid), "roll back", (f"pve01: qm rollback {vmid}",), 14400, 0) for vmid in range(30))
+    steps = tuple(
+        PlannedStep(str(vmid), "roll back", (), 14400, 0, actions=(("pve01", f"qm rollback {vmid}"),))
+        for vmid in range(30)
+    )
     notes = tuple(kind_by_code(code).finding("100", "a note") for code in ("SNT-I-0015", "SNT-I-0019"))
 
     with plan_format(output):

@@ -37,7 +37,7 @@ SCHEMAS = Path(__file__).resolve().parents[3] / "docs" / "schemas"
 
 def render_plan(steps: int) -> str:
     planned = tuple(
-        PlannedStep(f"create/{n}", f"snapshot of VM {n}", (f"pve01: qm snapshot {n}",), 14400.0, n)
+        PlannedStep(f"create/{n}", f"snapshot of VM {n}", (), 14400.0, n, actions=(("pve01", f"qm snapshot {n}"),))
         for n in range(steps)
     )
     return shown(PlanReport("lab", "snapshot.create", planned, (), (), (), ""))
@@ -86,8 +86,10 @@ def test_short_plan_shows_every_command_and_a_long_plan_only_the_first() -> None
 
 
 def test_plan_shows_a_command_shared_by_nodes_once_and_indents_wrapped_lines() -> None:
-    commands = ("pve01: corosync -t", "pve02: corosync -t", "pve03: corosync -t", "pve01: " + "x" * 30 + " " + "y" * 40)
-    steps = (PlannedStep("stage", "stage version 2 and its fallback on every node: add link 1", commands, 5.0, 1),)
+    actions = (*((f"pve0{n}", "corosync -t") for n in (1, 2, 3)), ("pve01", "x" * 30 + " " + "y" * 40))
+    steps = (
+        PlannedStep("stage", "stage version 2 and its fallback on every node: add link 1", (), 5.0, 1, False, actions),
+    )
     report = PlanReport(
         "lab", "cluster.add-link", steps, (), (), (), "", summary="add link 1", next_command=TaskCall("x")
     )
@@ -103,7 +105,7 @@ def test_plan_shows_a_command_shared_by_nodes_once_and_indents_wrapped_lines() -
     ]
 
 
-def render_refusal(*refusals: str) -> list[str]:
+def render_refusal(*refusals: str, failed_gates: tuple[str, ...] = ()) -> list[str]:
     findings = tuple(
         kind_by_code(code).finding(subject, f"{subject} is armed")
         for code, _, subject in (refusal.partition(":") for refusal in refusals)
@@ -111,7 +113,7 @@ def render_refusal(*refusals: str) -> list[str]:
     )
     steps = (PlannedStep("write/4", "write corosync.conf", (), 5.0, 0),)
     report = PlanReport("lab", "cluster.set-totem", steps, findings, (), refusals, "", summary="set token=5000")
-    lines = shown(replace(report, next_command=TaskCall("cluster.status"))).splitlines()
+    lines = shown(replace(report, next_command=TaskCall("cluster.status"), failed_gates=failed_gates)).splitlines()
     return [line for line in lines if line.startswith(("refused", "to accept", "Nothing", "Plan", "next"))]
 
 
@@ -132,7 +134,9 @@ def test_refused_plan_names_what_blocks_it_once_and_how_to_accept_the_risk() -> 
 
 
 def test_refused_plan_names_the_blocked_step_by_its_title() -> None:
-    assert render_refusal("write/4: link 1 is down")[1:] == [
+    failed_gates = ("write corosync.conf: link 1 is down",)
+
+    assert render_refusal("write/4: link 1 is down", failed_gates=failed_gates)[1:] == [
         "refused: write corosync.conf: link 1 is down",
         "next: fab cluster.status",
     ]

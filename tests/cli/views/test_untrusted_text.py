@@ -47,7 +47,7 @@ def run(text: str) -> RunReport:
 
 def plan(text: str) -> PlanReport:
     found = kind_by_code("NOD-E-0001").finding("pve02", text, [text])
-    step = PlannedStep(text, text, (f"pve01: {text}",), 1, 0)
+    step = PlannedStep(text, text, (f"pve01: {text}",), 1, 0, actions=(("pve01", text),))
     return PlanReport(text, text, (step,), (found,), (TakenRisk("CHG-W-0001", text, text),), (), "", (text,))
 
 
