@@ -71,6 +71,12 @@ FSTAB_RISK = Kind(
     native_step("Correct the entry on {subject}", "nano /etc/fstab", node="{subject}"),
 )
 
+_SHOW_ORDERING = native_step(
+    "Show the units on {subject}",
+    "systemctl show -p FragmentPath,DropInPaths,After,Before -- {units}",
+    node="{subject}",
+)
+
 ESSENTIAL_ORDERING_CYCLE = Kind(
     "BOT-E-0008",
     "essential systemd units form an ordering cycle",
@@ -78,7 +84,7 @@ ESSENTIAL_ORDERING_CYCLE = Kind(
     "the early boot, the network or Proxmox VE itself.",
     manual_step("Remove the After= or Before= setting that closes the cycle, usually in a unit that you added"),
     remark("A mount that needs a service requires _netdev"),
-    native_step("Show the units on {subject}", "systemctl cat -- {units}", node="{subject}"),
+    _SHOW_ORDERING,
     acceptable=True,
 )
 
@@ -87,7 +93,7 @@ ORDERING_CYCLE = Kind(
     "systemd units form an ordering cycle",
     "systemd breaks the cycle at boot by not starting one of the units.",
     manual_step("Remove the After= or Before= setting that closes the cycle"),
-    native_step("Show the units on {subject}", "systemctl cat -- {units}", node="{subject}"),
+    _SHOW_ORDERING,
 )
 
 NETWORK_LOST = Kind(

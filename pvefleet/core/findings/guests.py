@@ -30,7 +30,7 @@ GUEST_CONF_INVALID = Kind(
     "The configuration file has lines in a format that Proxmox VE does not write. Proxmox VE ignores such lines, and "
     "removes them the next time it writes the file.",
     manual_step("Correct the line with qm set or pct set"),
-    native_step("Show the configuration file on {node}", "cat {file}", node="{node}"),
+    native_step("Find the configuration file on {node}", "ls -l {file}", node="{node}"),
     fails=ObjectKind.VM,
 )
 

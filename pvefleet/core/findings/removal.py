@@ -45,7 +45,9 @@ CONFIG_REFERS_TO_LEAVING_NODE = Kind(
     "cluster configuration refers to the node to be removed",
     "These settings are not changed: the removal deletes only the node's directory and SSH keys from /etc/pve.",
     manual_step("Change the settings with the commands listed here, before or after the removal"),
-    native_step("Search for remaining references on {node}", "grep -rw {name} /etc/pve --include=*.cfg", node="{node}"),
+    native_step(
+        "Search for remaining references on {node}", "grep -rlw {name} /etc/pve --include=*.cfg", node="{node}"
+    ),
 )
 
 MUST_NOT_BOOT_AGAIN = Kind(

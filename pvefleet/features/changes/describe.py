@@ -33,7 +33,7 @@ class Description:
     Attributes:
         item, summary: what has changed, and how.
         lines: the former or usual lines start with ``-``.
-        command: shows the item on its node, if its content or a part of it is withheld.
+        command: shows the metadata of the file on its node, if its content or a part of it is withheld.
     """
 
     item: str
@@ -96,16 +96,13 @@ def _sizes(before: Value, after: Value) -> str:
 
 
 def _command(key: Key, value: Value | None, lines: tuple[str, ...]) -> str:
-    """Return the command that shows the present *value*, unless there is none or *lines* show the whole change."""
+    """Return the command that inspects a file with withheld content. That content may be secret, so it is not shown."""
     if value is None or (value.lines is not None and not any(SHOWN_PLACEHOLDER in line for line in lines)):
         return ""
     if key.kind is ItemKind.GUEST:
-        return f"cat /etc/pve/nodes/*/*/{key.name}.conf"
-    if key.kind is ItemKind.KERNEL:
-        return "cat /proc/cmdline"
-    if value.size is None:
-        return ""  # It is a directory, a link or a special file.
-    return shlex.join(("cat", "-v", key.name))  # A binary file must not garble the terminal.
+        return f"stat /etc/pve/nodes/*/*/{key.name}.conf"
+    # Only a regular file has a size.
+    return "" if value.size is None else shlex.join(("stat", key.name))
 
 
 def _label(key: Key) -> str:

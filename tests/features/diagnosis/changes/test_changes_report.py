@@ -316,7 +316,7 @@ def test_recording_replays_the_same_changes_without_secrets_checksums_or_common_
     assert (masked.left_out, "smith" in stored, "smith" in anonymous) == (frozenset(), True, False)
 
 
-def test_change_of_a_withheld_file_shows_its_size_its_access_and_the_command_that_prints_it(world, trees, printed):
+def test_change_of_a_withheld_file_shows_its_size_its_access_and_a_command_for_its_metadata(world, trees, printed):
     tree = trees["pve01"]
     tree.write("/etc/restic/my password", "kiwi\n")
     tree.record()
@@ -326,7 +326,7 @@ def test_change_of_a_withheld_file_shows_its_size_its_access_and_the_command_tha
     screen = " ".join(printed().split())
 
     assert "/etc/restic/my password on pve01: changed, 5 -> 7 bytes, 0644 " in screen
-    assert "to see it: cat -v '/etc/restic/my password'" in screen
+    assert "to see it: stat '/etc/restic/my password'" in screen
 
 
 def test_recording_drops_a_truncated_answer_with_its_checksums(world, trees, tmp_path):
