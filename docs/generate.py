@@ -27,6 +27,7 @@ from pvefleet.cli.evidence.power import PowerReport
 from pvefleet.cli.help.emergency_and_explain import EmergencyReport, ExplainReport
 from pvefleet.cli.views.json_output import VERSION
 from pvefleet.cli.views.translation import LOCALE
+from pvefleet.core.advice import fix_text
 from pvefleet.core.evidence import EvidenceReport
 from pvefleet.core.findings.catalogue import CATALOGUE
 from pvefleet.core.program import NAME, PROGRAM
@@ -169,7 +170,7 @@ def findings() -> str:
     for kind in CATALOGUE:
         accept = "acceptable" if kind.acceptable else "not acceptable"
         parts.append(f"\n## {kind.code}: {kind.name}\n\n{kind.severity.value}, {accept}\n\n")
-        parts.append(f"{kind.meaning}\n\n*Fix:* {kind.markdown_fix}\n")
+        parts.append(f"{kind.meaning}\n\n*Fix:* {fix_text(kind.generic_fix, quote='`')}\n")
     return "".join(parts)
 
 

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from enum import StrEnum
-from typing import Literal
+from enum import Enum, StrEnum, auto
 
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.statements import accept_option
@@ -22,7 +21,12 @@ class NextStepKind(StrEnum):
     REMARK = "remark"
 
 
-Effect = Literal["", "starts a unit", "restarts a unit", "copies from a node"]
+class Effect(Enum):
+    """What a native command does, if that decides where its fix belongs among the others."""
+
+    STARTS_UNIT = auto()
+    RESTARTS_UNIT = auto()
+    COPIES_FROM_NODE = auto()
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,8 +48,7 @@ class NextStep:
     condition: str = ""
     accepts: tuple[str, ...] = field(default=(), compare=False, repr=False, metadata=NOT_STORED)
     """The risks that a manual step tells the operator to accept, each as ``CODE`` or ``CODE:SUBJECT``."""
-    effect: Effect = field(default="", compare=False, repr=False, metadata=NOT_STORED)
-    """What a native command does, if that decides where its fix belongs among the others."""
+    effect: Effect | None = field(default=None, compare=False, repr=False, metadata=NOT_STORED)
 
     @property
     def sentence(self) -> str:
@@ -131,7 +134,7 @@ def usage_step(usage: str) -> NextStep:
     return NextStep(NextStepKind.PVEFLEET, "usage", f"{PROGRAM} {usage}")
 
 
-def native_step(text: str, command: str, *, node: str, condition: str = "", effect: Effect = "") -> NextStep:
+def native_step(text: str, command: str, *, node: str, condition: str = "", effect: Effect | None = None) -> NextStep:
     """Return a step that runs a native command on *node*. The *text* names that node too."""
     return NextStep(NextStepKind.NATIVE, text, command, node, condition, effect=effect)
 
@@ -170,11 +173,6 @@ def fix_text(fix: Sequence[NextStep], *, quote: str = "") -> str:
     return text[:-1] if fix and fix[-1].command else text
 
 
-def _explain_risk(code: str) -> NextStep:
-    """Return the last step of advice whose only way forward is to accept the finding *code*."""
-    return pvefleet_step("Read about the risk before you accept it", TaskCall("explain", code))
-
-
 def with_safe_end(fix: Fix) -> Fix:
     """Return *fix* with a last step that accepts no risk. Operators run the last line without reading the rest."""
     codes = fix[-1].accepted_codes if fix else ()
@@ -199,7 +197,9 @@ def _first_actions(fix: Sequence[NextStep], code: str) -> Fix:
             return (*actions, step)
         elif step.kind is not NextStepKind.REMARK:
             actions.append(step)
-    return (*actions, _explain_risk(skipped[-1])) if skipped else tuple(actions)
+    if skipped:
+        actions.append(pvefleet_step("Read about the risk before you accept it", TaskCall("explain", skipped[-1])))
+    return tuple(actions)
 
 
 def next_steps(fix: Sequence[NextStep], code: str = "") -> Fix:

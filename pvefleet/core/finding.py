@@ -58,9 +58,9 @@ class Finding:
     suspects: tuple[str, ...] = field(default=(), compare=False, repr=False, metadata=NOT_STORED)
     """The lines of *evidence* that describe suspects. A view never cuts them off."""
     investigation: tuple[NextStep, ...] = field(default=(), compare=False, repr=False, metadata=NOT_STORED)
-    """The steps to take before the fix is tried again, if *failure* is lasting."""
-    done: tuple[NextStep, ...] = field(default=(), compare=False, repr=False, metadata=NOT_STORED)
-    """The steps of *advice* that seem to have been taken. The ``next:`` line skips them."""
+    """The steps that precede another attempt at a fix that has failed, if *failure* is lasting."""
+    is_investigated: bool = field(default=False, compare=False, repr=False, metadata=NOT_STORED)
+    """Whether the steps of *investigation* seem to have been taken. The ``next:`` line then skips them."""
 
     def from_timeouts(self, sources: Iterable[str]) -> Finding:
         """Mark the finding as resting only on the timeouts of *sources*. A report has one such finding per node."""

@@ -188,8 +188,7 @@ def with_stopped_run(report: RunReport, borrowed: BorrowedLease, *, returned: bo
         resume = pvefleet_step(
             f"run {run} has waited for this change and is {state}; resume it", TaskCall("run.resume", run)
         )
-        advice = (*(step for step in report.advice if not step.is_suggestion), resume)
-        return replace(report, advice=advice, next_command=resume.command)
+        return report.ending_with(resume)
     if _has_taken_guests(borrowed, report):
         text = f"run {run} has lost {listed(borrowed.down)} and is {state}; abort it"
         return replace(report, advice=(pvefleet_step(text, TaskCall("run.clean --run", run)), *report.advice))

@@ -11,15 +11,15 @@ import pytest
 from pvefleet.cli.error_output import report_error
 from pvefleet.cli.help.emergency_and_explain import explain_code
 from pvefleet.cli.views import finding_groups
-from pvefleet.cli.views.headline import next_step
 from pvefleet.core import advice
-from pvefleet.core.advice import NextStepKind, manual_step, pvefleet_step, suggest
+from pvefleet.core.advice import NextStepKind, manual_step, native_step, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.findings.catalogue import CATALOGUE
 from pvefleet.core.findings.failover import DATA_LOSS_EXCEEDS_RPO
 from pvefleet.core.findings.node import NODE_DOWN
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import PlanReport, RunReport, RunState
+from pvefleet.model.advice.last_line import last_line
 from tests.support.advice_rules import plugin
 from tests.support.advice_rules.recorder import check_last_line, expect_violations
 from tests.support.report_output import present
@@ -35,7 +35,7 @@ def test_every_kind_of_finding_has_a_safe_next_step_and_only_refused_placeholder
         findings = [kind.finding(subject, "a message") for kind in CATALOGUE for subject in ("pve01", "pve02")]
 
     assert violations == []
-    assert [finding.code for finding in findings if not next_step([finding])[-1].command] == []
+    assert [finding.code for finding in findings if not last_line([finding])[-1].command] == []
 
 
 def test_explanation_of_a_risk_never_ends_with_its_acceptance() -> None:
@@ -59,7 +59,7 @@ def test_no_step_of_the_catalog_mixes_an_acceptance_with_a_safe_command() -> Non
 def test_next_line_drops_the_acceptance_of_another_finding_from_the_advised_command() -> None:
     unlock = suggest(TaskCall("guest.unlock 100 --accept", "SNT-W-0013=will repeat the rollback", "--yes"))
 
-    assert next_step([NODE_DOWN.finding("pve02", "", fix=(unlock,))]) == (suggest(TaskCall("guest.unlock 100 --yes")),)
+    assert last_line([NODE_DOWN.finding("pve02", "", fix=(unlock,))]) == (suggest(TaskCall("guest.unlock 100 --yes")),)
 
 
 @pytest.mark.parametrize(
@@ -74,6 +74,7 @@ def test_next_line_drops_the_acceptance_of_another_finding_from_the_advised_comm
         (lambda: report_error(Refused("no", hint=suggest(CONFIRMS))), "printed error: the last line confirms"),
         (lambda: Refused("no", hint=manual_step("add --off pve02='what you saw'")), "Refused: the placeholder"),
         (lambda: Refused("no", hint=manual_step("add --accept JOB-E-0005=TEXT")), "Refused: the placeholder"),
+        (lambda: Refused("no", hint=native_step("", "cat -v a.key", node="pve01")), "Refused: a command prints a file"),
     ],
 )
 def test_rules_detect_unsafe_advice(produce: Callable[[], object], violation: str) -> None:

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cli.views.headline import next_step
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.findings.guests import IMPORT_PENDING
 from pvefleet.core.findings.jobs import REPLICATION_OVERWRITES_DATA
@@ -18,6 +17,7 @@ from pvefleet.core.findings.quorum import SPLIT_BRAIN
 from pvefleet.core.findings.replication import GUEST_NOT_AT_JOB_SOURCE
 from pvefleet.core.program import PROGRAM
 from pvefleet.features.status.command import cluster_status
+from pvefleet.model.advice import last_line as choice
 from tests.journeys.ha_recovery import HOME, HaRecovery
 from tests.journeys.operator import STATUS, Operator
 from tests.support.fleets import fleet_of
@@ -149,18 +149,18 @@ def test_last_line_does_not_change_with_each_retry_of_the_job(
 ) -> None:
     world = with_a_recovered_guest(job_disabled=is_disabled, job_running=is_running, failback=0)
 
-    assert next_step(cluster_status(fleet_of(world)).findings)[-1].command == f"{PROGRAM} {command}"
+    assert choice.last_line(cluster_status(fleet_of(world)).findings)[-1].command == f"{PROGRAM} {command}"
 
 
 @pytest.mark.parametrize("kind", [IMPORT_PENDING, REPLICATION_OVERWRITES_DATA])
 def test_imminent_loss_comes_before_a_dead_node_but_not_before_a_split_brain(kind: Kind) -> None:
     down, loss, split = NODE_DOWN.finding("pve02", ""), kind.finding("100", ""), SPLIT_BRAIN.finding("lab", "")
 
-    assert next_step([down, loss]) == next_step([loss]) != next_step([down])
-    assert next_step([split, down, loss]) == next_step([split]) != next_step([loss])
+    assert choice.last_line([down, loss]) == choice.last_line([loss]) != choice.last_line([down])
+    assert choice.last_line([split, down, loss]) == choice.last_line([split]) != choice.last_line([loss])
 
 
 def test_job_that_the_scheduler_has_yet_to_adopt_does_not_come_before_a_dead_node() -> None:
     findings = [NODE_DOWN.finding("pve02", ""), GUEST_NOT_AT_JOB_SOURCE.finding("100-0", "")]
 
-    assert next_step(findings) == next_step(findings[:1]) != next_step(findings[1:])
+    assert choice.last_line(findings) == choice.last_line(findings[:1]) != choice.last_line(findings[1:])

@@ -99,7 +99,7 @@ def test_changes_show_a_lost_storage_and_an_upgrade_but_no_secret(operator: Oper
     since_healthy = re.findall("Changed since then(.*)Changed in the 7 days before", with_agent)[0]
     assert "- lvmthin: fast - thinpool data" in since_healthy
     assert "package libpve-demo-perl on pve02: 9.0.2 -> 9.0.3" in since_healthy
-    assert "nas.pw: changed, still 9 bytes to see it: stat /etc/pve/priv/storage/nas.pw" in since_healthy
+    assert "nas.pw: changed, still 9 bytes to inspect it: stat /etc/pve/priv/storage/nas.pw" in since_healthy
     assert "- password <withheld> + password <withheld>" in since_healthy
     assert "9.0.2 -> 9.0.3" in changes(operator, "--replay", str(tmp_path / "plain"))
     changes(operator, "--json", "--record", str(tmp_path / "anonymous"), "--anonymize")

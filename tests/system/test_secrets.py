@@ -83,7 +83,7 @@ def test_planted_secrets_stay_on_their_node(operator: Operator, lab: Lab, invent
     assert run_on_console(lab, "pve01", "pvefleet", "node.record").exit == 0
 
     on_nodes = sent_by(lab, "pve02")
-    assert "to see it" in fab("cluster.changes --wide")
+    assert "to inspect it" in fab("cluster.changes --wide")
     assert "suspect: " in fab("cluster.status")
     for number, report in enumerate(REPORTS):
         fab(f"{report} --json --debug --record {tmp_path}/stored/{number}")

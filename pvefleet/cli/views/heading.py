@@ -8,7 +8,6 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from pvefleet.cli.views.console import print_next_steps
 from pvefleet.cli.views.findings import print_findings
 from pvefleet.cli.views.headline import Headline, Health, shortened_text
 from pvefleet.core.formatting import count
@@ -23,11 +22,6 @@ def print_headline(head: Headline, console: Console) -> None:
     width = console.width - len(head.health) - len(prefix) - len(head.more)
     text = shortened_text(head, width) + head.more
     console.print(Text.assemble((head.health, _HEALTH[head.health]), prefix, text), no_wrap=True)
-
-
-def print_next(head: Headline, console: Console) -> None:
-    """Print the next action without truncating it, so that it can be pasted."""
-    print_next_steps(head.next, console)
 
 
 def quorum_lines(quorum: QuorumRow) -> list[Line]:

@@ -122,9 +122,6 @@ def _of_evidence(report: EvidenceReport) -> Headline:
     return Headline(health, report.cluster, text, next=last_line(proof.findings))
 
 
-next_step = last_line
-
-
 def shortened_text(head: Headline, width: int) -> str:
     """Shorten the headline's text to *width* columns: drop trailing clauses, use the brief form, drop its names."""
     text, prefix = head.text, _NAMES_PREFIX.match(head.text)

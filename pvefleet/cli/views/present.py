@@ -146,8 +146,8 @@ def _text(
     if output is Output.NAME:
         yield from (f"{one_line(name)}\n" for name in report.names)
         return
-    from pvefleet.cli.views.console import console, print_hidden_columns
-    from pvefleet.cli.views.heading import print_headline, print_next
+    from pvefleet.cli.views.console import console, print_hidden_columns, print_next_steps
+    from pvefleet.cli.views.heading import print_headline
     from pvefleet.cli.views.headline import headline
 
     target = console(out, width, wide=output is Output.WIDE)
@@ -165,7 +165,7 @@ def _text(
         print_hidden_columns(target)
         if head and head.next:
             target.print()
-            print_next(head, target)
+            print_next_steps(head.next, target)
         yield False
 
     printing = pauses()

@@ -1,6 +1,6 @@
 """Findings about changes to corosync.conf: blockers, and risks that an operator may accept."""
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import Effect, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.task_call import TaskCall
 
@@ -52,7 +52,7 @@ NODE_WITHOUT_AUTHKEY = Kind(
         "cp --backup=numbered /etc/corosync/authkey /root/; "
         "scp root@{member}:/etc/corosync/authkey /etc/corosync/ && chmod 0400 /etc/corosync/authkey",
         node="{subject}",
-        effect="copies from a node",
+        effect=Effect.COPIES_FROM_NODE,
     ),
     pvefleet_step("Then update the node's corosync.conf", TaskCall("cluster.refresh-node {subject}")),
 )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import Effect, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.task_call import TaskCall
@@ -106,7 +106,7 @@ AUTHKEYS_DIFFER = Kind(
         "cp --backup=numbered /etc/corosync/authkey /root/; "
         "scp root@{member}:/etc/corosync/authkey /etc/corosync/ && chmod 0400 /etc/corosync/authkey",
         node="{node}",
-        effect="copies from a node",
+        effect=Effect.COPIES_FROM_NODE,
     ),
     pvefleet_step("Then restart corosync", TaskCall("-H {node} cluster.restart-corosync")),
 )

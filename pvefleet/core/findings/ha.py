@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.core.advice import accept_step, manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import Effect, accept_step, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.task_call import TaskCall
@@ -110,7 +110,7 @@ LRM_STOPPING = Kind(
         "systemctl start pve-ha-lrm",
         node="{subject}",
         condition="Unless the node is rebooting",
-        effect="starts a unit",
+        effect=Effect.STARTS_UNIT,
     ),
     acceptable=True,
 )
@@ -290,7 +290,7 @@ HA_DAEMON_DOWN = Kind(
     "HA service is not running",
     "Without pve-ha-crm, the node cannot become CRM master. Without watchdog-mux, the node's LRM cannot become active.",
     native_step(
-        "Start the HA services on {subject}", "systemctl start {units}", node="{subject}", effect="starts a unit"
+        "Start the HA services on {subject}", "systemctl start {units}", node="{subject}", effect=Effect.STARTS_UNIT
     ),
     acceptable=True,
     fails=ObjectKind.SERVICE,

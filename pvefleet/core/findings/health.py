@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step
+from pvefleet.core.advice import Effect, manual_step, native_step, pvefleet_step
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.task_call import TaskCall
@@ -94,7 +94,7 @@ SERVICE_DOWN = Kind(
         "Start the service and check its log on {subject}",
         "systemctl start {unit}; journalctl -u {unit} -n 50",
         node="{subject}",
-        effect="starts a unit",
+        effect=Effect.STARTS_UNIT,
     ),
     acceptable=True,
     fails=ObjectKind.SERVICE,

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 
-from pvefleet.core.advice import Fix, NextStep, fix_text
+from pvefleet.core.advice import Fix, NextStep
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.program import with_program_name
@@ -82,11 +82,6 @@ class Kind(str):
     def generic_fix(self) -> Fix:
         """The fix with placeholders in capitals: ``{subject}`` becomes SUBJECT."""
         return tuple(_filled(step, {}) for step in self.fix)
-
-    @property
-    def markdown_fix(self) -> str:
-        """The fix for the manual, with commands as code."""
-        return fix_text(self.generic_fix, quote="`")
 
     def finding(
         self,

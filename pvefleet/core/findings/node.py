@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import Effect, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.findings.rescue import FAIL_OVER
@@ -164,7 +164,7 @@ NOT_MEMBER_BUT_RESPONDS = Kind(
         "Start its services at the console, on {subject}",
         "systemctl start ssh corosync pve-cluster",
         node="{subject}",
-        effect="starts a unit",
+        effect=Effect.STARTS_UNIT,
     ),
     pvefleet_step("Show the node's signs of life", TaskCall("node.evidence {subject}")),
     fails=ObjectKind.NETWORK,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step
+from pvefleet.core.advice import Effect, manual_step, native_step, pvefleet_step
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.task_call import TaskCall
@@ -22,7 +22,7 @@ PMXCFS_NOT_RUNNING = Kind(
         "Start pmxcfs and check its log on {subject}",
         "systemctl start pve-cluster; journalctl -u pve-cluster -n 50",
         node="{subject}",
-        effect="starts a unit",
+        effect=Effect.STARTS_UNIT,
     ),
     fails=ObjectKind.SERVICE,
 )
@@ -95,7 +95,7 @@ ISOLATED_NODE_WOULD_OVERWRITE = Kind(
         "Then reconnect the node and start the services on {subject}",
         "systemctl start corosync pve-cluster",
         node="{subject}",
-        effect="starts a unit",
+        effect=Effect.STARTS_UNIT,
     ),
 )
 

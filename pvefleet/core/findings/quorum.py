@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import Effect, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.failure import ObjectKind
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.task_call import TaskCall
@@ -94,7 +94,7 @@ QDEVICE_NOT_CONNECTED = Kind(
         "Start the service if it is stopped, and list its clients, on {server}",
         "systemctl start corosync-qnetd; corosync-qnetd-tool -l",
         node="{server}",
-        effect="starts a unit",
+        effect=Effect.STARTS_UNIT,
     ),
     acceptable=True,
     fails=ObjectKind.NETWORK,
@@ -109,7 +109,7 @@ QDEVICE_NOT_RUNNING = Kind(
         "Start the service and check its log on {subject}",
         "systemctl start corosync-qdevice; journalctl -u corosync-qdevice -n 50",
         node="{subject}",
-        effect="starts a unit",
+        effect=Effect.STARTS_UNIT,
     ),
     acceptable=True,
     fails=ObjectKind.SERVICE,

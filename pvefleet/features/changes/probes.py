@@ -78,7 +78,7 @@ def suspect_lines(found: Sequence[Change | Difference], now: float) -> tuple[str
         if hidden := len(description.lines[MAX_DIFF_LINES:]):
             lines.append(f"  and {count(hidden, 'more line')}")
         if description.command:
-            lines.append(f"  to see it{place}: {description.command}")
+            lines.append(f"  to inspect it{place}: {description.command}")
         if downgrade := _downgrade(suspect):
             lines.append(f"  to install the former version: {downgrade}")
     return tuple(lines)

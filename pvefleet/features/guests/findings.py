@@ -120,7 +120,8 @@ def running_twice_finding(
 
 def _keep_only_instance(stop: Sequence[str]) -> Fix:
     """Return the fix for a guest whose configuration is lost. Once stopped, such a guest cannot be started again."""
-    show = "cat /var/lib/lxc/{subject}/config" if stop[0] == "lxc-stop" else "pgrep -af 'kvm -id {subject} '"
+    settings = "grep -E '^lxc.(arch|cgroup|net|rootfs|uts)' /var/lib/lxc/{subject}/config"
+    show = settings if stop[0] == "lxc-stop" else "pgrep -af 'kvm -id {subject} '"
     return (
         manual_step("Keep the guest running until you have created its configuration again"),
         native_step("Show its disks and settings on {node}", show, node="{node}"),

@@ -5,7 +5,7 @@ The CRM and the LRM both need watchdog-mux, and watchdog-mux needs exclusive acc
 
 from __future__ import annotations
 
-from pvefleet.core.advice import Fix, manual_step, native_step, remark
+from pvefleet.core.advice import Effect, Fix, manual_step, native_step, remark
 from pvefleet.facts.host.services import HA_DAEMONS
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster import Cluster
@@ -53,7 +53,7 @@ def start_services_fix(cluster: Cluster, view: HaModel, node: HaNode) -> Fix:
         return ()
     name, start = node.name, f"systemctl start {units}"
     if WATCHDOG_MUX not in units or not _has_logged(cluster, name, _BUSY):
-        return (native_step(f"Start the HA services on {name}", start, node=name, effect="starts a unit"),)
+        return (native_step(f"Start the HA services on {name}", start, node=name, effect=Effect.STARTS_UNIT),)
     return (
         remark("Another process has opened the watchdog device"),
         native_step(
@@ -65,7 +65,7 @@ def start_services_fix(cluster: Cluster, view: HaModel, node: HaNode) -> Fix:
             "set RuntimeWatchdogSec=off in /etc/systemd/system.conf or its drop-in", condition="If its PID is 1"
         ),
         native_step(f"reload systemd on {name}", "systemctl daemon-reexec", node=name, condition="After that change"),
-        native_step(f"Then start the HA services on {name}", start, node=name, effect="starts a unit"),
+        native_step(f"Then start the HA services on {name}", start, node=name, effect=Effect.STARTS_UNIT),
     )
 
 

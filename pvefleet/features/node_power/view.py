@@ -6,10 +6,8 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.cli.evidence.power import PowerOutcome, PowerReport
-from pvefleet.cli.views.console import print_labeled
+from pvefleet.cli.views.console import print_labeled, print_next_steps
 from pvefleet.cli.views.findings import print_findings
-from pvefleet.cli.views.heading import print_next
-from pvefleet.cli.views.headline import Headline, Health, next_step
 from pvefleet.cli.views.run import print_impact
 from pvefleet.core.advice import Fix, run_next
 from pvefleet.core.bmc import Power
@@ -19,6 +17,7 @@ from pvefleet.core.findings.evidence import POWER_OFF_LOSES_QUORUM
 from pvefleet.core.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
+from pvefleet.model.advice.last_line import last_line
 
 _STYLE = {Power.ON: "good", Power.OFF: "warn", Power.UNKNOWN: "unseen"}
 _RESULT_TEXTS = {
@@ -85,7 +84,7 @@ def print_power(report: PowerReport, console: Console) -> None:
         print_impact(impact, console)
     if steps := _next_steps(report, refused=refused):
         console.print()
-        print_next(Headline(Health.OK, report.cluster, "", next=steps), console)
+        print_next_steps(steps, console)
 
 
 def _impact(report: PowerReport) -> tuple[str, ...]:
@@ -109,7 +108,7 @@ def _next_steps(report: PowerReport, *, refused: bool) -> Fix:
         keys = report.refusals or tuple(
             f"{finding.code}:{finding.subject}" for finding in report.findings if not finding.acceptable
         )
-        return next_step([finding for finding in report.findings if f"{finding.code}:{finding.subject}" in keys])
+        return last_line([finding for finding in report.findings if f"{finding.code}:{finding.subject}" in keys])
     if report.outcome is PowerOutcome.ON and any(risk.code == EXPECTED_VOTES_SET_MANUALLY for risk in report.accepted):
         return run_next(TaskCall("cluster.compare"))
     task = _NEXT_COMMANDS.get(report.outcome)

@@ -8,7 +8,7 @@ from functools import partial
 from typing import ClassVar
 
 from parsers.replication_cfg import ReplicationJob
-from pvefleet.core.advice import native_step
+from pvefleet.core.advice import Effect, native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.jobs import JOB_CANNOT_RUN_NOW
 from pvefleet.core.formatting import size
@@ -134,7 +134,7 @@ def _scheduler_findings(cluster: Cluster, place: JobPlace) -> Iterator[Finding]:
             f"Start the scheduler on {place.owner}",
             f"systemctl start {_SCHEDULER}",
             node=place.owner,
-            effect="starts a unit",
+            effect=Effect.STARTS_UNIT,
         )
         yield JOB_CANNOT_RUN_NOW.finding(place.job, message, fix=(start,))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import TypedDict
 
@@ -91,7 +91,11 @@ def _consolidated(cluster: Cluster, findings: Iterable[Finding], timeouts_report
     lacks_live_state = cluster.is_config_only and any(finding.code in _UNREAD_STATE for finding in found)
     if lacks_live_state or cluster.saved_copy.caveats:
         found = [*(finding for finding in found if finding.code not in _UNREAD_STATE), live_state_finding(cluster)]
-    return _merge_missing_data((*_not_recorded_findings(cluster), *found))
+    if cluster.not_recorded:
+        message = "the recording does not contain all the data that this report needs"
+        evidence = [f"sections not recorded: {', '.join(cluster.not_recorded)}"]
+        found.insert(0, SOURCE_NOT_RECORDED.finding("file", message, evidence))
+    return _merge_missing_data(found)
 
 
 def live_state_finding(cluster: Cluster) -> Finding:
@@ -108,15 +112,6 @@ def live_state_finding(cluster: Cluster) -> Finding:
         message = "the guests are unknown, because the copy has no nodes directory"
         evidence.insert(0, "not checked: guests and HA; copy all of /etc/pve with tar or cp -r")
     return SOURCE_NOT_RECORDED.finding("file", message, evidence)
-
-
-def _not_recorded_findings(cluster: Cluster) -> Iterator[Finding]:
-    """Yield a finding if the report reads sections that the replayed recording does not contain."""
-    if cluster.not_recorded:
-        message = "the recording does not contain all the data that this report needs"
-        yield SOURCE_NOT_RECORDED.finding(
-            "file", message, [f"sections not recorded: {', '.join(cluster.not_recorded)}"]
-        )
 
 
 def _merge_missing_data(findings: Sequence[Finding]) -> Sequence[Finding]:

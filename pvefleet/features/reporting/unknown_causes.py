@@ -9,7 +9,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import replace
 
-from pvefleet.core.advice import Fix, manual_step, pvefleet_step
+from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.formatting import selector_for
@@ -93,8 +93,3 @@ def _with_investigation(finding: Finding) -> Finding:
     steps = [probe.step for probe in probes(failure) if failure.kind is ObjectKind.CONTAINER and not failure.reason]
     changes = pvefleet_step(f"Show what has changed on {node}", TaskCall("cluster.changes", node))
     return replace(finding, investigation=(*steps, changes, _REPAIR))
-
-
-def steps_before_a_repetition(finding: Finding) -> Fix:
-    """Return the steps that the fallback has put in front of the fix of *finding*."""
-    return finding.investigation if _REPAIR in finding.advice else ()

@@ -15,7 +15,6 @@ from pvefleet.features.changes.differences import Change, Difference, node_state
 from pvefleet.features.changes.probes import suspect_lines
 from pvefleet.features.changes.sources.section import CHANGES
 from pvefleet.features.changes.suspects import possible_repair, suspects
-from pvefleet.features.reporting.unknown_causes import steps_before_a_repetition
 from pvefleet.features.status.sources.ssh_journal import SSH_JOURNAL
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
@@ -65,9 +64,9 @@ def with_suspect_evidence(cluster: Cluster, findings: Sequence[Finding]) -> tupl
     now = max((state.now for state in states.values()), default=0.0)
     for position, failure in failures.items():
         finding = findings[position]
-        if (steps := steps_before_a_repetition(finding)) and (repair := possible_repair(states, failure)):
+        if finding.investigation and (repair := possible_repair(states, failure)):
             line = f"changed since the last failure, so another attempt may succeed: {describe(repair).item}"
-            result[position] = replace(finding, evidence=(line, *finding.evidence), done=steps)
+            result[position] = replace(finding, evidence=(line, *finding.evidence), is_investigated=True)
             continue
         alike = {node for other in failures.values() if other.kind is failure.kind for node in other.nodes}
         quoted = tuple(_target_errors(cluster, failure))

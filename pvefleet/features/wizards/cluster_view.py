@@ -10,11 +10,11 @@ from rich.text import Text
 
 from pvefleet.cli.views.console import print_next_steps
 from pvefleet.cli.views.findings import print_findings, translated
-from pvefleet.cli.views.headline import next_step
 from pvefleet.cli.views.translation import _, translator
 from pvefleet.core.statements import accept_option
 from pvefleet.features.wizards.cluster_report import NodeLinks, StageKind, Topic, WizardReport
 from pvefleet.features.wizards.view import has_run, print_checklist, print_stages
+from pvefleet.model.advice.last_line import last_line
 
 _TOPICS = {
     Topic.VERSIONS: _("all nodes run the same Proxmox VE version"),
@@ -53,7 +53,7 @@ def print_wizard(report: WizardReport, console: Console) -> None:
         flags = " ".join(accept_option(shlex.quote(key)) for key in report.refusals)
         console.print(Text.assemble((say(_("To accept the risk, add:")), "hint"), f" {flags}"), soft_wrap=True)
         blocking = [finding for finding in report.findings if f"{finding.code}:{finding.subject}" in report.refusals]
-        print_next_steps(next_step([translated(finding, say) for finding in blocking]), console, say)
+        print_next_steps(last_line([translated(finding, say) for finding in blocking]), console, say)
 
 
 def _print_links(links: Sequence[NodeLinks], node: str, heading: str, console: Console) -> None:

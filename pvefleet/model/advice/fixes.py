@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 
-from pvefleet.core.advice import NextStep, pvefleet_step
+from pvefleet.core.advice import Effect, NextStep, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings import config, links, node, pmxcfs, quorum
 from pvefleet.core.findings.catalogue import kind_by_code
@@ -45,10 +45,10 @@ def _with_investigation(finding: Finding) -> Finding:
     """Put the investigation of a lasting failure in front of a fix that would only repeat what has failed."""
     if set(finding.investigation) <= set(finding.advice):
         return finding
-    starts_again = any(step.effect in ("starts a unit", "restarts a unit") for step in finding.advice[:1])
+    starts_again = any(step.effect in (Effect.STARTS_UNIT, Effect.RESTARTS_UNIT) for step in finding.advice[:1])
     if starts_again or kind_by_code(finding.code).has_generic_fix(finding):
         return finding.with_advice((*finding.investigation, *finding.advice))
-    return finding
+    return replace(finding, investigation=())
 
 
 def _for_saved_copy(facts: ClusterFacts, finding: Finding) -> Finding:
@@ -74,7 +74,7 @@ def _on_copy(step: NextStep, path: str) -> NextStep:
 def _copies_corosync_files(finding: Finding) -> bool:
     """Check that the fix copies a file from another node. The reference copy and the SSH keys are in /etc/pve."""
     return finding.code in FILE_FAULTS or any(
-        step.task == "cluster.refresh-node" or step.effect == "copies from a node" for step in finding.advice
+        step.task == "cluster.refresh-node" or step.effect is Effect.COPIES_FROM_NODE for step in finding.advice
     )
 
 

@@ -59,7 +59,8 @@ def last_line(
 
 
 def _start_of_fix(finding: Finding, fix: Fix) -> Fix:
-    return next_steps([step for step in fix if step not in finding.done], finding.code)
+    done = finding.investigation if finding.is_investigated else ()
+    return next_steps([step for step in fix if step not in done], finding.code)
 
 
 def _fix_for_all_alike(first: Finding, findings: Sequence[Finding]) -> Fix:

@@ -326,7 +326,7 @@ def _fix_for_weak_evidence(evidence: Evidence, minimum: Level) -> Fix:
 
 def needs_only_statement(finding: Finding) -> bool:
     """Check that *finding* is about a silent node that the operator's statement would confirm as down."""
-    return finding.code == EVIDENCE_TOO_WEAK and finding.advice[-1].condition == _WITHOUT_BMC[-1].condition
+    return finding.code == EVIDENCE_TOO_WEAK and any(step.condition and step.call for step in finding.advice[-1:])
 
 
 def needs_statement_for_bmc(proof: Proof) -> bool:

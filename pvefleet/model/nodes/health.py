@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, fields
 from typing import Any
 
-from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import Effect, Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.config import CONF_FAILS_RESTART
 from pvefleet.core.findings.health import CLOCK_OUT_OF_SYNC, PVE_VERSIONS_DIFFER
@@ -25,7 +25,7 @@ from pvefleet.model.nodes.overload import describe_stall, is_unread_due_to_load,
 
 _RESTART_PMXCFS = (
     native_step(
-        "Restart pmxcfs on {subject}", "systemctl restart pve-cluster", node="{subject}", effect="restarts a unit"
+        "Restart pmxcfs on {subject}", "systemctl restart pve-cluster", node="{subject}", effect=Effect.RESTARTS_UNIT
     ),
 )
 _WORKSTATION_FIX = (native_step("Check the time synchronization on this workstation", "date -u; timedatectl", node=""),)

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import Effect, Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings import ceph, ha
@@ -157,7 +157,7 @@ def _with_reason(facts: ClusterFacts, finding: Finding) -> Finding:
                     f"Start the scheduler on {node.name}",
                     f"systemctl start {unit}",
                     node=node.name,
-                    effect="starts a unit",
+                    effect=Effect.STARTS_UNIT,
                 )
                 finding = finding.with_advice((start,))
             if finding.failure is None or not finding.failure.reason:
@@ -171,7 +171,7 @@ def _with_failure(finding: Finding, node: NodeFacts, unit: str) -> Finding:
     reason, failed_at = _reason(journals[unit]), _failure_times(journals[unit])
     alike = [other for other in journals if other == unit or (reason and _reason(journals[other]) == reason)]
     attempts = sum(len(_failure_times(journals[other])) for other in alike)
-    starts = next((step.effect for step in finding.advice if step.command), "") == "starts a unit"
+    starts = next((step.effect for step in finding.advice if step.command), None) is Effect.STARTS_UNIT
     has_no_cause = kind_by_code(finding.code).has_generic_fix(finding) or starts
     failure = Failure(
         ObjectKind.SERVICE,

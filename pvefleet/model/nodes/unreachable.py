@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
-from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import Effect, Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.errors import NodeError, ProcessingFailure, Unreachable, UnreachableReason
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.config import REMOVE_FROM_INVENTORY
@@ -68,7 +68,7 @@ _START_SSHD = (
         "Start sshd at the console, on {subject}",
         "systemctl start ssh; journalctl -u ssh -n 50",
         node="{subject}",
-        effect="starts a unit",
+        effect=Effect.STARTS_UNIT,
     ),
 )
 _GO_TO_A_CONSOLE = (

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from parsers.corosync_conf import ConfQdevice, CorosyncConf
 from parsers.corosync_qdevice_tool import CONNECTED, QdeviceStatus
-from pvefleet.core.advice import Fix, native_step, pvefleet_step
+from pvefleet.core.advice import Effect, Fix, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.quorum import QDEVICE_NOT_CONNECTED, QDEVICE_NOT_RUNNING, QDEVICE_WITHOUT_VOTE
 from pvefleet.core.report import QdeviceNode, QdeviceRow
@@ -107,7 +107,7 @@ def qdevice_findings(facts: ClusterFacts, members: Membership) -> Iterator[Findi
                     "Restart the service and check its log on {subject}",
                     "systemctl restart corosync-qdevice; journalctl -u corosync-qdevice -n 50",
                     node="{subject}",
-                    effect="restarts a unit",
+                    effect=Effect.RESTARTS_UNIT,
                 ),
             )
             yield QDEVICE_NOT_CONNECTED.finding(name, message, [f"state: {status.state}"], fix=fix)

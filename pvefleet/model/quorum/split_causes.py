@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from math import inf
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step
+from pvefleet.core.advice import Effect, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.config import AUTHKEYS_DIFFER, CONF_FAILS_RESTART, CONF_VERSIONS_DIFFER
 from pvefleet.core.findings.quorum import CLUSTER_PARTITIONED
@@ -34,16 +34,18 @@ _COPY_KEY = native_step(
     "Copy the authkey from {member}, on {subject}",
     f"cp --backup=numbered {_AUTHKEY} /root/; scp {{source}} /etc/corosync/",
     node="{subject}",
-    effect="copies from a node",
+    effect=Effect.COPIES_FROM_NODE,
 )
 _THEN_REFRESH = pvefleet_step("Then restart corosync", _REFRESH)
-_THEN_RESTART = native_step("Then restart corosync on {subject}", _RESTART, node="{subject}", effect="restarts a unit")
+_THEN_RESTART = native_step(
+    "Then restart corosync on {subject}", _RESTART, node="{subject}", effect=Effect.RESTARTS_UNIT
+)
 _COPY_CONF = (
     native_step(
         "Copy corosync.conf from {member} and restart corosync, on {subject}",
         f"cp -b {_CONF} /root/ && scp {{source}} /etc/corosync/ && {_RESTART.replace(';', ' &&')}",
         node="{subject}",
-        effect="copies from a node",
+        effect=Effect.COPIES_FROM_NODE,
     ),
 )
 _READ_LOG = (
@@ -151,7 +153,9 @@ def _unloaded_key_findings(targets: Sequence[NodeFacts]) -> Iterator[Finding]:
         yield AUTHKEYS_DIFFER.finding(
             node.name,
             message,
-            fix=(native_step("Restart corosync on {subject}", _RESTART, node="{subject}", effect="restarts a unit"),),
+            fix=(
+                native_step("Restart corosync on {subject}", _RESTART, node="{subject}", effect=Effect.RESTARTS_UNIT),
+            ),
         )
 
 

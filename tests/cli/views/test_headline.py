@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from pvefleet.cli.views.console import console
-from pvefleet.cli.views.heading import print_headline, print_next
-from pvefleet.cli.views.headline import headline, next_step
+from pvefleet.cli.views.console import console, print_next_steps
+from pvefleet.cli.views.heading import print_headline
+from pvefleet.cli.views.headline import headline
 from pvefleet.core.advice import Fix, fix_text, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding, Severity
@@ -18,6 +18,7 @@ from pvefleet.core.report import ClusterReport
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.features.status.reports import links_report, status_report
+from pvefleet.model.advice.last_line import last_line
 from tests.support.in_memory.world import World
 from tests.support.report_output import present
 
@@ -38,7 +39,7 @@ def render_next_step(findings: list[Finding], width: int = 200) -> str:
     out = io.StringIO()
     head = headline(replace(HEALTHY, findings=tuple(findings)))
     assert head is not None
-    print_next(head, console(out, width))
+    print_next_steps(head.next, console(out, width))
     return out.getvalue()
 
 
@@ -157,7 +158,7 @@ def test_headline_is_unknown_when_no_node_could_be_read() -> None:
     ],
 )
 def test_recommended_next_step_is_the_first_command_of_the_findings_fix(fix: Fix, expected: str) -> None:
-    assert fix_text(next_step([finding(fix)])) == expected
+    assert fix_text(last_line([finding(fix)])) == expected
 
 
 def test_next_step_comes_from_a_less_severe_finding_when_the_worst_has_no_command() -> None:
@@ -165,7 +166,7 @@ def test_next_step_comes_from_a_less_severe_finding_when_the_worst_has_no_comman
         finding((pvefleet_step("", TaskCall("cluster.links")),)), code="LNK-W-0001", severity=Severity.WARNING
     )
 
-    assert fix_text(next_step([finding((remark("No action is needed"),)), other])) == "fab cluster.links"
+    assert fix_text(last_line([finding((remark("No action is needed"),)), other])) == "fab cluster.links"
 
 
 def test_recommended_next_command_is_never_wrapped_across_lines() -> None:
@@ -192,4 +193,4 @@ def test_status_report_begins_with_the_headline_and_ends_with_the_next_step() ->
     assert lines[:2] == ["CRITICAL  lab: pve02 appears to be down", ""]
     assert lines[-2] == ""
     assert lines[-1].startswith("next: ")
-    assert lines[-1].endswith(next_step(status_report(world.facts(REPLICATION)).findings)[-1].command)
+    assert lines[-1].endswith(last_line(status_report(world.facts(REPLICATION)).findings)[-1].command)

@@ -9,7 +9,6 @@ import pytest
 
 from pvefleet.cli.views.console import console, print_next_steps
 from pvefleet.cli.views.findings import print_findings
-from pvefleet.cli.views.headline import next_step
 from pvefleet.cli.views.translation import translator
 from pvefleet.core.advice import fix_text, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings.catalogue import CATALOGUE
@@ -19,6 +18,7 @@ from pvefleet.core.findings.output import SOURCE_UNREAD
 from pvefleet.core.findings.replication import REPLICATION_FAILED, REPLICATION_KEEPS_FAILING
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.status.command import cluster_status
+from pvefleet.model.advice.last_line import last_line
 from pvefleet.model.unread_sources import merge_timeouts
 from tests.support.fleets import fleet_of
 from tests.support.host_network import link
@@ -33,7 +33,7 @@ def ending(finding, *, is_shown=True, language="en"):
     screen = console(out, 60)
     print_findings([finding] if is_shown else [], screen, if_none="")
     start = out.tell()
-    print_next_steps(next_step([finding]), screen, translator(language))
+    print_next_steps(last_line([finding]), screen, translator(language))
     return out.getvalue()[start:].splitlines()
 
 
@@ -75,7 +75,7 @@ def test_every_kind_of_finding_ends_the_screen_with_one_line_and_one_command():
         last = ending(finding)[-1]
 
         assert last.startswith("next: "), kind
-        assert last.endswith(f": {next_step([finding])[-1].command}"), kind
+        assert last.endswith(f": {last_line([finding])[-1].command}"), kind
 
 
 def test_several_timeouts_on_a_node_lead_to_a_command_on_that_node():
@@ -90,8 +90,8 @@ def test_symptom_gives_way_to_a_finding_with_a_cause():
     maintenance = IN_MAINTENANCE.finding("pve01", "pve01 is in maintenance mode, but is not drained yet")
     host_key = CLUSTER_HOST_KEY_OUTDATED.finding("pve02", "the cluster has no SSH host key for pve02")
 
-    assert fix_text(next_step([maintenance, host_key])) == "on pve02: pvecm updatecerts"
-    assert next_step([maintenance])[-1].command == "fab node.undrain pve01"
+    assert fix_text(last_line([maintenance, host_key])) == "on pve02: pvecm updatecerts"
+    assert last_line([maintenance])[-1].command == "fab node.undrain pve01"
 
 
 def test_symptom_stays_first_if_its_cause_is_known_or_the_other_finding_is_less_severe():
@@ -99,8 +99,8 @@ def test_symptom_stays_first_if_its_cause_is_known_or_the_other_finding_is_less_
     diagnosed = REPLICATION_FAILED.finding("100-0", "job 100-0 failed", fix=(LINKS,))
     critical = REPLICATION_KEEPS_FAILING.finding("100-0", "job 100-0 keeps failing")
 
-    assert next_step([diagnosed, host_key]) == next_step([diagnosed])
-    assert next_step([critical, host_key]) == next_step([critical])
+    assert last_line([diagnosed, host_key]) == last_line([diagnosed])
+    assert last_line([critical, host_key]) == last_line([critical])
 
 
 @pytest.mark.parametrize(("configured", "task"), [("10.99.0", "cluster.add-link"), ("10.77.0", "runbook.run")])
@@ -116,5 +116,5 @@ def test_nodes_that_were_all_moved_to_a_new_subnet_get_a_link_there(configured, 
 
     findings = cluster_status(fleet_of(world)).findings
 
-    assert [step.task for step in next_step(findings)] == [task]
+    assert [step.task for step in last_line(findings)] == [task]
     assert all(len(set(finding.commands)) == len(finding.commands) for finding in findings)

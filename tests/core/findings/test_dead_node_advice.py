@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from fabfile import ns
-from pvefleet.cli.views.headline import next_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.model.advice.last_line import last_line
 from pvefleet.model.membership import membership
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 from tests.support.failover_world import make_failover_world
@@ -168,7 +168,7 @@ def left_to_ha(*, state: str = "started", seconds: int = 600) -> World:
 
 
 def last_command(task: str, world: World, state: Path) -> str:
-    return next_step(run_report(task, world, state).findings)[-1].command
+    return last_line(run_report(task, world, state).findings)[-1].command
 
 
 @pytest.mark.parametrize("task", ["cluster.status", "ha.status"])

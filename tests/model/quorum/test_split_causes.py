@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cli.views.headline import next_step
 from pvefleet.core.advice import fix_text
 from pvefleet.core.errors import ExitCode, UnreachableReason
 from pvefleet.engine import planning
@@ -22,6 +21,7 @@ from pvefleet.features.runbooks.list_show_print_command import list_runbooks
 from pvefleet.features.status.check_command import run_checks
 from pvefleet.features.status.command import cluster_status
 from pvefleet.features.status.report import StatusReport
+from pvefleet.model.advice.last_line import last_line
 from tests.support.drain_stage import make_empty_world
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
@@ -136,8 +136,8 @@ def test_status_names_the_cause_of_a_split_and_advises_its_repair(
         any(line.startswith("cause: ") and cause in line for line in finding.evidence) for finding in about_split
     )
     assert len({finding.fix for finding in about_split}) == 1
-    assert advice in about_split[0].fix or advice in fix_text(next_step(findings))
-    assert findings[0].commands[0] in fix_text(next_step(findings))
+    assert advice in about_split[0].fix or advice in fix_text(last_line(findings))
+    assert findings[0].commands[0] in fix_text(last_line(findings))
     assert "cluster.expected" not in about_split[0].fix
     assert fix_problem(about_split[0]) == ""
     assert refusals_for_command(world, about_split[0].commands[0]) == ()
@@ -195,7 +195,7 @@ def test_status_advises_repairing_the_network_before_copying_the_authkey() -> No
     new_key(world)
     unplugged_switch(world)
 
-    assert "Repair the cable" in fix_text(next_step(status(world).findings))
+    assert "Repair the cable" in fix_text(last_line(status(world).findings))
 
 
 def test_split_finding_has_the_same_fix_as_the_finding_of_the_isolated_node() -> None:
@@ -229,7 +229,7 @@ def test_status_advises_cluster_compare_before_a_node_rejoins_that_may_overwrite
     new_key(world)
     answer(world, "pve02", "database-version", version)
 
-    assert fix_text(next_step(status(world).findings)) == "fab cluster.compare"
+    assert fix_text(last_line(status(world).findings)) == "fab cluster.compare"
 
 
 def test_two_quorate_partitions_are_not_advised_to_reconnect() -> None:
@@ -279,7 +279,7 @@ def test_status_advises_forced_quorum_only_if_the_missing_node_is_unresponsive(f
     world = split(2)
     fault(world)
 
-    step = fix_text(next_step(status(world).findings))
+    step = fix_text(last_line(status(world).findings))
 
     assert advice in step
     assert ("cluster.expected" in step) == (world["pve02"].unreachable is UnreachableReason.TIMEOUT)

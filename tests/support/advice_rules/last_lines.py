@@ -11,13 +11,13 @@ from typing import Any
 
 from pvefleet.cli.error_output import report_error
 from pvefleet.cli.registry import view_of
-from pvefleet.cli.views.headline import next_step
 from pvefleet.cli.views.present import present
 from pvefleet.core.advice import fix_text
 from pvefleet.core.errors import PvefleetError
 from pvefleet.core.finding import Finding
 from pvefleet.core.statements import HOW_VERIFIED
 from pvefleet.engine.reports.runs import PlanReport, RunReport
+from pvefleet.model.advice import last_line as choice
 
 _ACCEPTS = re.compile(r"--accept[ =]\S+=")
 _CONFIRMS = re.compile(r"""--confirm[ =]((?:'[^']*'|"[^"]*"|[^\s'"])+)""")
@@ -57,7 +57,7 @@ def violations(source: Any) -> Iterator[str]:
         yield from line_violations(command, confirmable)
     if isinstance(source, Finding):
         # Any finding can be the one that gives a report its last line.
-        steps = next_step([source]) if _mentions_consent(source.fix) else ()
+        steps = choice.last_line([source]) if _mentions_consent(source.fix) else ()
         yield from line_violations(fix_text(steps), ())
     elif isinstance(source, PvefleetError):
         # Whether the plan was shown is checked when the error is printed.

@@ -16,7 +16,7 @@ from pvefleet.core.advice import fix_text
 from pvefleet.core.errors import PvefleetError
 from pvefleet.core.finding import Finding
 from pvefleet.engine.reports.runs import PlanReport, RunNoteReport, RunReport, ShownRun
-from tests.support.advice_rules import calls, deletions, last_lines, placeholders, shared_fixes
+from tests.support.advice_rules import calls, deletions, file_contents, last_lines, placeholders, shared_fixes
 from tests.support.advice_rules.advice import Advice
 
 _MAX_MERGED = 12
@@ -128,7 +128,7 @@ def _advice_violations(sources: Iterable[Any]) -> Iterator[str]:
         advice = key[0]
         text = f"{fix_text(advice.steps)} {getattr(source, 'message', '')}"
         found = [*deletions.violations(advice), *last_lines.violations(source), *placeholders.violations(text)]
-        found += calls.violations(advice)
+        found += (*calls.violations(advice), *file_contents.violations(advice))
         yield from (f"{advice.origin}: {violation}" for violation in found)
         if not found:
             _passed.add(key)

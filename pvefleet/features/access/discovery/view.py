@@ -5,8 +5,8 @@ from __future__ import annotations
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.cli.views.console import print_message
-from pvefleet.cli.views.heading import print_headline, print_next
+from pvefleet.cli.views.console import print_message, print_next_steps
+from pvefleet.cli.views.heading import print_headline
 from pvefleet.cli.views.headline import headline
 from pvefleet.cli.views.rows import Cell, Column, print_rows
 from pvefleet.features.access.discovery.report import DiscoveryReport, DiscoveryState, Listed
@@ -42,7 +42,7 @@ def print_discovery(report: DiscoveryReport, console: Console) -> None:
         print_status(report.status, console)
         if head.next:
             console.print()
-            print_next(head, console)
+            print_next_steps(head.next, console)
 
 
 def _print_nodes(report: DiscoveryReport, console: Console) -> None:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.core.advice import NextStep, next_steps, pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.config import NODE_OF_ANOTHER_CLUSTER
@@ -58,6 +58,7 @@ from pvefleet.features.guests.providers import READS as PROVIDER_READS
 from pvefleet.features.guests.startup import startup_of
 from pvefleet.features.guests.steps.downtime import impact_line
 from pvefleet.model import cluster_health
+from pvefleet.model.advice.last_line import last_line
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
@@ -263,7 +264,7 @@ def plan_emergency(procedure: EmergencyShutdown, cluster: Cluster) -> planning.P
     if wrong:
         refusals = tuple(f"{finding.code}:{finding.subject}" for finding in wrong)
         explain = TaskCall("explain", wrong[0].code)
-        report = replace(report, refusals=refusals, advice=next_steps(wrong[0].advice), next_command=explain)
+        report = replace(report, refusals=refusals, advice=last_line(wrong, is_refusal=True), next_command=explain)
     else:
         report = replace(
             report, refusals=(), advice=(), next_command="", impact=procedure.impact(planned.premise, planned.facts)

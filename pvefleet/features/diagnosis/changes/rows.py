@@ -39,7 +39,7 @@ class ChangeRow:
         user, action: the user who changed a guest, and the type of the task or ``update``; empty if unknown.
         is_routine: only the modification time is known, and a backup, migration, snapshot, boot or package explains it.
         is_after_healthy: the change came after the last healthy state; false if that state is unknown.
-        command: shows the item on its node, if its content or a part of it is withheld; otherwise empty.
+        command: inspects the file on its node, if its content or a part of it is withheld; otherwise empty.
     """
 
     node: str
@@ -63,7 +63,7 @@ class DifferenceRow:
     """An item in which *node* differs from its *siblings*. Their *lines* start with ``-``, and its own with ``+``.
 
     Attributes:
-        command: shows the item on *node*, if its content or a part of it is withheld; otherwise empty.
+        command: inspects the file on *node*, if its content or a part of it is withheld; otherwise empty.
     """
 
     node: str

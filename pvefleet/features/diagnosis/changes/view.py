@@ -96,7 +96,7 @@ def _print_section(title: str, entries: Sequence[_Entry], console: Console, *, i
         if 0 < len(lines) < len(entry.lines):
             console.print(Text(f"      and {count(len(entry.lines) - len(lines), 'more line')}", "unseen"))
         if entry.command and (limit or wide):
-            console.print(Text(f"      to see it: {entry.command}", "unseen"), soft_wrap=True)
+            console.print(Text(f"      to inspect it: {entry.command}", "unseen"), soft_wrap=True)
         is_shortened |= len(lines) < len(entry.lines) or bool(entry.command and not limit)
     if len(shown) < len(entries):
         console.print(Text(f"  and {len(entries) - len(shown)} more", "unseen"))

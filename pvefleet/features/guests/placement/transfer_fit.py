@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from pvefleet.core.advice import Fix, manual_step, native_step
+from pvefleet.core.advice import Effect, Fix, manual_step, native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.node import TRANSFERS_WOULD_FAIL
 from pvefleet.facts.host.health import HOST_KEY
@@ -51,7 +51,8 @@ def transfer_obstacles(cluster: Cluster, source: str, target: str, purpose: str)
         elif login.greeting:
             why = f"root's shell on {target} prints text into the data that {source} reads: {login.greeting}"
             edit = manual_step(f"Make /root/.bashrc on {target} print nothing unless the shell is interactive")
-            yield Obstacle(why, fix=(edit, native_step(f"Show the file on {target}", "cat /root/.bashrc", node=target)))
+            show = native_step(f"Find the lines on {target}", "grep -nowE 'echo|printf|cat' /root/.bashrc", node=target)
+            yield Obstacle(why, fix=(edit, show))
 
 
 @cached_per_facts
@@ -118,7 +119,7 @@ def _login_failure(source: str, node: ClusterNode, login: NodeLogin) -> tuple[st
                 f"Then publish the address, on {target}",
                 "systemctl restart pve-cluster",
                 node=target,
-                effect="restarts a unit",
+                effect=Effect.RESTARTS_UNIT,
             ),
         )
     if f'Load key "{_KEY}": bad permissions' in error:

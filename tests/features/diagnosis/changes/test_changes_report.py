@@ -326,7 +326,7 @@ def test_change_of_a_withheld_file_shows_its_size_its_access_and_a_command_for_i
     screen = " ".join(printed().split())
 
     assert "/etc/restic/my password on pve01: changed, 5 -> 7 bytes, 0644 " in screen
-    assert "to see it: stat '/etc/restic/my password'" in screen
+    assert "to inspect it: stat '/etc/restic/my password'" in screen
 
 
 def test_recording_drops_a_truncated_answer_with_its_checksums(world, trees, tmp_path):

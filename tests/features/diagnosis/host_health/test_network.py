@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cli.views.headline import next_step
 from pvefleet.core.advice import fix_text
 from pvefleet.core.bmc import Power, PowerReading
 from pvefleet.core.errors import UnreachableReason
@@ -23,6 +22,7 @@ from pvefleet.features.runbooks.list_show_print_command import list_runbooks
 from pvefleet.features.status.check import check_report
 from pvefleet.features.status.command import cluster_status
 from pvefleet.features.status.report import NodeState, StatusReport
+from pvefleet.model.advice.last_line import last_line
 from pvefleet.model.evidence.checks import evaluate_evidence
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
@@ -180,13 +180,13 @@ def test_status_advises_using_a_console_if_all_nodes_time_out() -> None:
     world = on_console(World())
     world["pve01"].unreachable = UnreachableReason.TIMEOUT
 
-    assert "console" in fix_text(next_step(status_of(world).findings))
+    assert "console" in fix_text(last_line(status_of(world).findings))
 
 
 def test_advice_for_an_unresponsive_node_that_is_powered_on_is_to_use_its_console() -> None:
     proof = evaluate_evidence(evidence_of_no_response(power=(PowerReading(1.0, Power.ON, "PowerState On"),)), Level.E4)
 
-    assert "console" in fix_text(next_step(proof.findings))
+    assert "console" in fix_text(last_line(proof.findings))
     assert fix_problem(proof.findings[0]) == ""
 
 

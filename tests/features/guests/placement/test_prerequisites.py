@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.core.advice import fix_text
 from pvefleet.core.findings.catalogue import CATALOGUE
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.reports.runs import RunState
@@ -399,4 +400,4 @@ def test_a_healthy_cluster_needs_no_further_poll(world) -> None:
 
 
 def test_no_finding_leaves_the_diagnosis_to_the_operator() -> None:
-    assert [kind for kind in CATALOGUE if "fix the cause" in kind.markdown_fix.lower()] == []
+    assert [kind for kind in CATALOGUE if "fix the cause" in fix_text(kind.generic_fix).lower()] == []

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from pvefleet.cli.change import ChangeOptions, run_change
-from pvefleet.cli.views.headline import next_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.features.cluster_power import cluster_command
 from pvefleet.features.ha.disarm import ArmHa, DisarmHa
+from pvefleet.model.advice import last_line as choice
 from tests.support.in_memory.stage import Stage
 from tests.support.site_stage import switch_on
 from tests.support.staged_fleet import fleet_for_stage
@@ -55,7 +55,9 @@ class PoweredOnSite:
         return cluster_command.start(self.fleet, "10", replace(YES, accept=accept))
 
     def last_line(self) -> str:
-        return next_step(command_report(self.prod, "cluster.status").findings)[-1].command.removeprefix(f"{PROGRAM} ")
+        return choice.last_line(command_report(self.prod, "cluster.status").findings)[-1].command.removeprefix(
+            f"{PROGRAM} "
+        )
 
 
 @pytest.mark.parametrize("version", ["9.2.11", "9.1.1"])

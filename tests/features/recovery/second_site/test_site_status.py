@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 import pytest
 
-from pvefleet.cli.views.headline import next_step
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.finding import Finding
+from pvefleet.model.advice.last_line import last_line
 from tests.support.standby import (
     OTHER_UUID,
     SiteWorld,
@@ -140,7 +140,7 @@ def test_status_of_a_lost_site_leads_to_the_standby_that_has_taken_over_its_gues
 
     assert finding.message.endswith("its standby dr has taken over guest 100")
     assert not [command for command in finding.commands if "guest.restore" in command]
-    assert next_step([finding])[-1].command.endswith("-H @dr cluster.status")
+    assert last_line([finding])[-1].command.endswith("-H @dr cluster.status")
     assert "site-lost" not in [row.name for row in command_report(prod, "runbook.list").runbooks if row.fits]
 
 
