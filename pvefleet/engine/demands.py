@@ -8,15 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
+from typing import TypeVar
 
 from pvefleet.engine.object_states import sections_to_identify
 from pvefleet.engine.steps import Step
 from pvefleet.facts.base import BASE, NO_BASE, QUORUM
-from pvefleet.facts.demand import asked_by
-from pvefleet.facts.section import ParsedSection, Reads, Section
+from pvefleet.facts.demand import asked_by, recording
+from pvefleet.facts.section import OtherCluster, ParsedSection, Reads, Section
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import Question
 
+T = TypeVar("T")
 _Kind = tuple[str, bool, bool]
 
 
@@ -30,6 +32,8 @@ def missing_from(polled: Reads, asked: Reads) -> Reads:
     provided: set[Section] = {subset for item in polled if isinstance(item, ParsedSection) for subset in item.subsets}
     if BASE in polled or polled.isdisjoint({QUORUM, NO_BASE}):
         provided |= {BASE, QUORUM}
+    if OtherCluster() in polled:
+        asked = frozenset(item for item in asked if not isinstance(item, OtherCluster) or item.standbys)
     return asked - polled - provided - {NO_BASE}
 
 
@@ -40,6 +44,24 @@ def poll_until_complete(poll: Callable[[Reads], Cluster], reads: Reads, needed: 
         reads |= missing
         cluster = poll(reads)
     return cluster
+
+
+def decide(decision: Callable[[Cluster], T], cluster: Cluster, reads: Reads, poll: Callable[[Reads], Cluster]) -> T:
+    """Return the *decision* on *cluster*, a poll of *reads*, or on a new poll if the decision asks for more.
+
+    An error, such as a refusal, counts only if nothing was missing either.
+    """
+    while True:
+        with recording() as asked:
+            try:
+                result = decision(cluster)
+            except Exception:
+                if not missing_from(reads, frozenset(asked)):
+                    raise
+        if not (missing := missing_from(reads, frozenset(asked))):
+            return result
+        reads |= missing
+        cluster = poll(reads)
 
 
 def poll_for(poll: Callable[[Reads], Cluster], questions: Sequence[Question], reads: Reads = frozenset()) -> Cluster:

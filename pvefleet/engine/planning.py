@@ -16,7 +16,7 @@ from pvefleet.core.findings.guests import IMPORT_PENDING
 from pvefleet.core.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
 from pvefleet.core.findings.quorum import SPLIT_BRAIN
 from pvefleet.core.task_call import TaskCall
-from pvefleet.engine import lease_storage, quorum_gains, split_brain, unreplicated_data, write_checks
+from pvefleet.engine import demands, lease_storage, quorum_gains, split_brain, unreplicated_data, write_checks
 from pvefleet.engine.acceptance import SLOW_SOURCE_CODES, Accept, RiskAssessment, assess_risks, require_valid_accepts
 from pvefleet.engine.lanes import Lane, steps_of
 from pvefleet.engine.poller import Poller
@@ -24,6 +24,7 @@ from pvefleet.engine.procedure import NothingToDo, Procedure, SafetyCritical
 from pvefleet.engine.reports.runs import PlannedStep, PlanReport
 from pvefleet.engine.run_context import Clock
 from pvefleet.engine.steps import DecisionStep, Step, actions_in, commands_of, is_hidden_if_done
+from pvefleet.facts.demand import ask, if_polled
 from pvefleet.facts.observation import ProblemKind, Unread, observations_in
 from pvefleet.facts.runs.storage import PLAN_SECTIONS
 from pvefleet.facts.section import Reads
@@ -52,7 +53,6 @@ class Planned:
         premise: None if the premise could not be determined. There are no lanes in that case.
         refusal_is_transient: whether the plan is refused only for reasons that may clear by themselves.
         optional_nodes: the nodes that the run leaves out if they cannot store the lease.
-        missing_reads: what the engine's own checks need and the facts may lack. The plan must then be made again.
     """
 
     procedure: Procedure[Any]
@@ -62,11 +62,10 @@ class Planned:
     report: PlanReport
     refusal_is_transient: bool = False
     optional_nodes: frozenset[str] = frozenset()
-    missing_reads: Reads = frozenset()
 
 
 def plan_reads(procedure: Procedure[Any]) -> Reads:
-    """Return what to poll for a plan of *procedure*. Such a poll always includes the corosync membership."""
+    """Return what to poll first for a plan of *procedure*. Such a poll always includes the corosync membership."""
     return procedure.reads | PLAN_SECTIONS
 
 
@@ -98,22 +97,14 @@ def _findings(procedure: Procedure[Any], cluster: Cluster) -> tuple[Finding, ...
 
 
 def plan_with_retry(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept], poller: Poller) -> Planned:
-    """Plan from *cluster*. While the plan is refused only for transient reasons, poll and retry for a few seconds."""
-    slow_reads = procedure.further_reads(cluster)
-    reads = plan_reads(procedure) | slow_reads
-    cluster = poller.poll(reads) if slow_reads else cluster
+    """Plan from *cluster*, the latest poll of *poller*, or from a new poll if the plan asks for more.
 
-    def decide(latest: Cluster) -> Planned:
-        planned, further = plan(procedure, latest, accepts), Reads()
-        while not planned.missing_reads <= further:
-            further |= planned.missing_reads
-            planned = plan(procedure, poller.poll(reads | further), accepts)
-        return planned
-
+    While the plan is refused only for transient reasons, poll and retry for a few seconds.
+    """
     return decide_with_retry(
-        decide,
+        lambda latest: demands.decide(partial(plan, procedure, accepts=accepts), latest, poller.reads, poller.poll),
         cluster,
-        lambda: poller.poll(reads),
+        lambda: poller.poll(poller.reads),
         poller.context.time,
         is_transient=lambda planned: planned.refusal_is_transient,
     )
@@ -194,14 +185,16 @@ def plan(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept])
         refused_premise, hint = [cluster.explain(error)], (suggest(TaskCall("cluster.status")),)
     except Refused as refused:
         refused_premise, hint = [refused.message], refused.advice
-    pending = [step for lane in lanes for step in _pending_consequences(lane, cluster)]
-    gains = quorum_gains.pending_gains((step for lane in lanes for step in lane.steps), cluster)
-    missing_reads = quorum_gains.missing_reads(gains, cluster)
+    with if_polled():
+        # A step whose effect is unknown counts as pending.
+        pending = [step for lane in lanes for step in _pending_consequences(lane, cluster)]
+        gains = quorum_gains.pending_gains(steps_of(lanes), cluster)
+        is_all_done = all(step.is_done(cluster) for step in steps_of(lanes))
     follow_ups = quorum_gains.findings_of(gains, cluster)
     # The starts may have happened since the operator accepted their risks, as in a command that repeats its change.
     tolerated = quorum_gains.ACCEPTABLE_CODES if gains else ()
     if unreplicated_data.needs_volumes(cluster, pending):
-        missing_reads |= unreplicated_data.READS
+        ask(*unreplicated_data.READS)
         tolerated += unreplicated_data.ACCEPTABLE_CODES
     else:
         follow_ups += unreplicated_data.overwrite_findings(cluster, pending)
@@ -227,7 +220,7 @@ def plan(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept])
             failed_gates = tuple(f"{step.title}: {verdict.why}" for step, verdict in blocked)
             transient = not any(verdict.final for _, verdict in blocked)
     steps = planned_steps(lanes, cluster)
-    if not refusals and all(step.is_done(cluster) for step in steps_of(lanes)):
+    if not refusals and is_all_done:
         steps = ()
     blocking, details = set(risks.blocking), procedure.plan_details(premise, cluster)
     holders = frozenset(node.name for node in cluster.responding_nodes).difference(procedure.special_hosts.departing)
@@ -279,7 +272,7 @@ def plan(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept])
         hazards = [finding for finding in power_on_findings(cluster) if finding.subject in down] if down else []
         hint = hint or write_checks.fix_for_rejected_writes(cluster)
         hint = last_line(blockers, is_refusal=True, default=hint, hazards=hazards)
-    return Planned(procedure, cluster, premise, lanes, report.ending_with(hint), transient, optional, missing_reads)
+    return Planned(procedure, cluster, premise, lanes, report.ending_with(hint), transient, optional)
 
 
 def _require_valid_accepts(risks: RiskAssessment, tolerated: Sequence[str]) -> None:
@@ -294,6 +287,7 @@ def _pending_consequences(lane: Lane, cluster: Cluster) -> Sequence[Step]:
     return list(dropwhile(lambda step: step.is_done(cluster), steps))
 
 
+@if_polled()
 def planned_steps(lanes: Sequence[Lane], cluster: Cluster) -> tuple[PlannedStep, ...]:
     """Return the steps of *lanes* as a plan shows them, without the hidden steps that have nothing to do."""
     return tuple(
@@ -318,8 +312,9 @@ def _blocked_first_steps(lanes: Sequence[Lane], cluster: Cluster) -> list[tuple[
     blocked = []
     for lane in lanes:
         for step in lane.steps:
-            if step.is_done(cluster):
-                continue
+            with if_polled():
+                if step.is_done(cluster):
+                    continue
             verdict = first_unmet(step.gate, cluster)
             if not verdict.met and (verdict.final or not step.gate_timeout):
                 blocked.append((step, verdict))

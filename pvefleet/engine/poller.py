@@ -16,10 +16,10 @@ MAX_CACHE_AGE = 1.0
 
 @dataclass
 class Poller:
-    """Performs the polls of a process that plans or executes a run, and caches the latest one."""
+    """Performs the polls of a process that plans or executes a run, and caches the latest one, of *reads*."""
 
     context: RunContext
-    _reads: Reads = frozenset()
+    reads: Reads = frozenset()
     _facts: Cluster | None = None
     _began: float = 0.0
     _ended: float = 0.0
@@ -33,7 +33,7 @@ class Poller:
 
     def store(self, cluster: Cluster, reads: Reads, began: float, ended: float) -> Cluster:
         """Cache and return the facts of a poll that lasted from *began* to *ended*."""
-        self._facts, self._reads, self._began, self._ended = cluster, reads, began, ended
+        self._facts, self.reads, self._began, self._ended = cluster, reads, began, ended
         return cluster
 
     def cached(self, reads: Reads, *, idle_seconds: float = inf) -> Cluster | None:
@@ -44,7 +44,7 @@ class Poller:
         """
         now = self.context.time.monotonic()
         old = now - self._ended >= MAX_CACHE_AGE or now - self._began >= idle_seconds
-        return None if old or missing_from(self._reads, reads) else self._facts
+        return None if old or missing_from(self.reads, reads) else self._facts
 
     @property
     def latest(self) -> Cluster | None:

@@ -91,7 +91,7 @@ class Procedure(ABC, Generic[P]):
 
     A procedure performs no I/O. It describes the change, and the engine executes it as a *run*:
 
-    1. Poll the nodes for the facts in ``reads``. :meth:`findings` are the pre-checks, which can refuse the change.
+    1. Poll the nodes for what the plan asks. :meth:`findings` are the pre-checks, which can refuse the change.
     2. :meth:`premise` extracts the *premise*: the few facts that the plan depends on, such as the guests to move.
     3. :meth:`lanes` builds the plan from the premise. A *lane* is a sequence of steps; lanes run in parallel.
     4. Show the plan and get the operator's consent. ``--plan`` stops before the prompt.
@@ -102,7 +102,7 @@ class Procedure(ABC, Generic[P]):
     From the journal, any host can rebuild the steps to resume the run (``run.resume``), revert it (``run.undo``) or
     abort it and revert only its temporary settings (``run.clean``).
 
-    A subclass of ``Procedure[PREMISE]`` must define ``name``, ``reads`` and the abstract members. The rest is optional.
+    A subclass of ``Procedure[PREMISE]`` must define ``name`` and the abstract members. The rest is optional.
     """
 
     __slots__ = ()
@@ -110,8 +110,11 @@ class Procedure(ABC, Generic[P]):
     name: ClassVar[str]
     """The command's name, such as ``cluster.restart-corosync``."""
 
-    reads: ClassVar[Reads]
-    """The sections of facts that :meth:`findings` and :meth:`premise` need, besides the base facts."""
+    reads: ClassVar[Reads] = frozenset()
+    """The sections of the first poll. The engine polls again if the plan asks for others, which takes time.
+
+    Code under ``if_polled`` asks for nothing, and adds its details only if their sections are listed here.
+    """
 
     traits: ClassVar[Traits] = Traits()
 
@@ -131,10 +134,6 @@ class Procedure(ABC, Generic[P]):
     def findings(self, cluster: Cluster) -> Iterator[Finding]:  # noqa: ARG002
         """Yield the pre-check results. A critical finding refuses the change unless it is acceptable and accepted."""
         return iter(())
-
-    def further_reads(self, cluster: Cluster) -> Reads:  # noqa: ARG002
-        """Return slow sections that the plan needs only because of what the facts show. The engine then polls again."""
-        return frozenset()
 
     def late_findings(self, cluster: Cluster) -> Iterator[Finding]:  # noqa: ARG002
         """Yield the findings that can first appear during the run, and that ``run.resume --accept`` may accept."""

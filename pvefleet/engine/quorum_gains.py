@@ -13,6 +13,7 @@ from pvefleet.engine.acceptance import Accept, assess_risks
 from pvefleet.engine.consequences import QuorumGain
 from pvefleet.engine.reports.runs import TakenRisk
 from pvefleet.engine.steps import Step, actions_in
+from pvefleet.facts.demand import ask, if_polled
 from pvefleet.facts.section import Reads, Section
 from pvefleet.model.cluster import Cluster
 
@@ -26,25 +27,27 @@ def pending_gains(steps: Iterable[Step], cluster: Cluster) -> tuple[QuorumGain, 
     return tuple(dict.fromkeys(gains))
 
 
-def missing_reads(gains: Iterable[QuorumGain], cluster: Cluster) -> Reads:
-    """Return what *gains* need besides the sections that the facts hold."""
-    needed = (item for gain in gains for item in gain.reads(cluster))
-    return frozenset(item for item in needed if any(item not in node.sections for node in cluster.responding_nodes))
-
-
 def findings_of(gains: Iterable[QuorumGain], cluster: Cluster) -> tuple[Finding, ...]:
-    """Return the findings of those *gains* whose sections the facts hold."""
-    found = (finding for gain in gains if _has_sections(gain, cluster) for finding in gain.findings(cluster))
+    """Return the findings of those *gains* whose sections the facts hold, and ask for the other sections."""
+    polled = [gain for gain in gains if _has_sections(gain, cluster)]
+    with if_polled():
+        found = [finding for gain in polled for finding in gain.findings(cluster)]
     return tuple({(finding.code, finding.subject): finding for finding in found}.values())
 
 
+@if_polled()
 def describe(gains: Iterable[QuorumGain], cluster: Cluster) -> tuple[str, ...]:
     """Return the lines of a plan that name the starts."""
     return tuple(dict.fromkeys(line for gain in gains for line in gain.describe(cluster)))
 
 
 def _has_sections(gain: QuorumGain, cluster: Cluster) -> bool:
-    return not any(isinstance(item, Section) for item in missing_reads((gain,), cluster))
+    with if_polled():
+        reads = gain.reads(cluster)
+    ask(*reads)
+    return all(
+        item in node.sections for item in reads if isinstance(item, Section) for node in cluster.responding_nodes
+    )
 
 
 def observe_for(gain: QuorumGain, observe: Callable[[Reads], Cluster], latest: Cluster | None = None) -> Cluster:

@@ -169,7 +169,9 @@ def _outdated_plan(why: str) -> NotNow:
 def _replan(planned: Planned, poller: Poller) -> Planned:
     """Poll the cluster and plan again, with the same accepted risks."""
     accepts = [Accept(risk.code, risk.subject, risk.reason) for risk in planned.report.accepted]
-    return plan_with_retry(planned.procedure, poller.poll(plan_reads(planned.procedure)), accepts, poller)
+    return plan_with_retry(
+        planned.procedure, poller.poll(plan_reads(planned.procedure) | poller.reads), accepts, poller
+    )
 
 
 def review(known: KnownRun, procedure: Procedure[Any], context: RunContext, goal: RunState) -> Review:

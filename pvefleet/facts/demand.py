@@ -24,7 +24,8 @@ def ask(*items: Readable) -> None:
 
 
 @contextmanager
-def _recording() -> Iterator[set[Readable]]:
+def recording() -> Iterator[set[Readable]]:
+    """Yield the set that collects what the block asks. An enclosing recording does not see that."""
     asked: set[Readable] = set()
     token = _asked.set(asked)
     try:
@@ -38,7 +39,7 @@ def asked_by(question: Callable[[T], object], facts: T) -> Reads:
 
     The result and any error are dropped: *facts* may lack what the function needs, and its caller runs it again.
     """
-    with _recording() as asked, suppress(Exception):
+    with recording() as asked, suppress(Exception):
         question(facts)
     return frozenset(asked)
 
@@ -47,7 +48,7 @@ def with_asked(compute: Callable[[], T]) -> tuple[T, Reads]:
     """Return the result of *compute* and what it has asked. A cache must ask that again whenever it is used."""
     asked: set[Readable] = set()
     try:
-        with _recording() as asked:
+        with recording() as asked:
             return compute(), frozenset(asked)
     finally:
         ask(*asked)
@@ -55,6 +56,6 @@ def with_asked(compute: Callable[[], T]) -> tuple[T, Reads]:
 
 @contextmanager
 def if_polled() -> Iterator[None]:
-    """Let a block or a function use what the poll has read anyway, without asking for it."""
-    with _recording():
+    """Let a block or a function use what the poll has read anyway, without asking for it. Not for a generator."""
+    with recording():
         yield

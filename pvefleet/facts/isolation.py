@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.host import firewall, network
 from pvefleet.facts.host.firewall import FIREWALL, Firewall
 from pvefleet.facts.host.network import NETWORK, NetworkFacts
@@ -56,6 +57,7 @@ def is_alone(node: NodeFacts) -> bool:
     return file is not None and len(file.conf.nodes) > 1
 
 
+@if_polled()
 def network_of(node: NodeFacts) -> NetworkFacts | None:
     """Return the node's network from either section; None if it was not read."""
     follow_up = node.get(ISOLATION)

@@ -320,7 +320,9 @@ class Cluster(ClusterFacts):
     @property
     def storages(self) -> Seen[Mapping[str, Storage]]:
         """The storages of storage.cfg, by ID."""
-        return self.replication.storages
+        from pvefleet.model.replicas.jobs import defined_storages
+
+        return defined_storages(self)
 
     def storages_on(self, node: ClusterNode) -> list[Storage]:
         """Return the storages that are known to be configured for *node*. Guests keep using a disabled storage."""
@@ -331,7 +333,7 @@ class Cluster(ClusterFacts):
     def storages_for_change(self) -> Seen[Mapping[str, Storage]]:
         """The :attr:`storages`, unless only a node outside the main partition has read them. Its copy may be old."""
         viewers = self.membership.main.viewers if self.membership.main else ()
-        is_current = self.is_config_only or any(self.node(name)[REPLICATION].storages.is_read for name in viewers)
+        is_current = self.is_config_only or any(self.node(name).defined_storages.is_read for name in viewers)
         return self.storages if is_current else Seen.derived(self.storages.source, None)
 
     @cached_answer

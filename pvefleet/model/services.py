@@ -57,10 +57,14 @@ def is_disabled(node: NodeFacts, unit: str) -> bool:
 
 
 def _unit_status(node: NodeFacts, unit: str) -> Seen[UnitStatus]:
-    with if_polled():
-        section = node.get(HA) or node.get(HEALTH)
-    own = node[UNIT_STATES]
-    units = section.units if section else own
+    # These sections share the source, so a poll of any of them serves.
+    if HA in node.sections:
+        units = node[HA].units
+    elif HEALTH in node.sections:
+        with if_polled():
+            units = node[HEALTH].units
+    else:
+        units = node[UNIT_STATES]
     if units.is_read and unit in units.value:
         return Seen(units.source, units.value[unit])
     return Seen(units.source, problem=units.problem or Problem(ProblemKind.NOT_READ, NOT_KEPT))

@@ -19,6 +19,7 @@ from pvefleet.core.findings.quorum import COROSYNC_UNRESPONSIVE
 from pvefleet.core.findings.restore_points import BACKUPS_UNLISTED
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import AnyFacts, ClusterFacts, NodeFacts
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.observation import ProblemKind, Seen, Unread, observations_at, observations_in
@@ -133,9 +134,10 @@ def plan_timeout_findings(
         required: attributes of :class:`NodeFacts` without which the plan may be wrong. The operator can accept that.
         for_safety: attributes without which the plan could lose data. The operator cannot accept that.
     """
-    uses_guests = any(
-        node.has(GUEST_CONFIGS) or node.has(HA) or node.has(REPLICATION) for node in facts.responding_nodes
-    )
+    with if_polled():
+        uses_guests = any(
+            node.has(part) for part in (GUEST_CONFIGS, HA, REPLICATION) for node in facts.responding_nodes
+        )
     blocking: set[Finding] = set()
     for path in dict.fromkeys((*for_safety, *required, *_SHARED, *([_GUEST_LIST] if uses_guests else []))):
         if unread := _timed_out_at(facts, path):

@@ -29,7 +29,7 @@ def stage(tmp_path: Path) -> Stage:
 
 def plan(stage: Stage) -> planning.Planned:
     procedure, poller = RestartCorosync(), Poller(stage.process("one").run_context())
-    return planning.plan_with_retry(procedure, poller.poll(procedure.reads), (), poller)
+    return planning.plan_with_retry(procedure, poller.poll(planning.plan_reads(procedure)), (), poller)
 
 
 def test_planning_does_not_refuse_for_a_link_failure_that_clears_within_seconds(stage: Stage) -> None:
@@ -58,7 +58,7 @@ def test_planning_polls_again_if_a_timeout_has_prevented_the_premise(tmp_path: P
     stage, procedure = make_certificate_stage(tmp_path / "stage"), RenewCertificates(("pve01",))
     poller = Poller(stage.process("one").run_context())
     stage.world["pve01"].overrides["certificates"] = (124, "", "")
-    first = poller.poll(procedure.reads)
+    first = poller.poll(planning.plan_reads(procedure))
     if recovers:
         stage.world["pve01"].overrides.clear()
 
@@ -77,7 +77,7 @@ def test_planning_polls_a_target_again_after_a_timeout(
     answers = [dict(node.overrides) for node in targets]
     for node in targets:
         node.overrides[source] = (exit_code, "", "")
-    first = poller.poll(procedure.reads)
+    first = poller.poll(planning.plan_reads(procedure))
     for node, overrides in zip(targets, answers, strict=True):
         node.overrides = overrides
 
@@ -89,7 +89,7 @@ def plan_with_unread_state(stage: Stage, exit_code: int) -> planning.Planned:
     """Plan a procedure whose pre-checks raise Refused if its source is unread."""
     stage.world[NODE].overrides["restore-state"] = (exit_code, "", "")
     procedure, poller = RestoreNode(NODE), Poller(stage.process("one").run_context())
-    return planning.plan_with_retry(procedure, poller.poll(procedure.reads), (), poller)
+    return planning.plan_with_retry(procedure, poller.poll(planning.plan_reads(procedure)), (), poller)
 
 
 def test_planning_polls_again_if_a_timeout_has_prevented_the_pre_checks(tmp_path: Path) -> None:

@@ -26,6 +26,7 @@ from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.engine.steps import ActionStep, Step, VerificationStep
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, StartState
 from pvefleet.facts.section import Reads
@@ -34,6 +35,7 @@ from pvefleet.features.cluster_power.startup_order import ClusterGuest, provider
 from pvefleet.features.cluster_power.wanted_guests import LeftOut, left_out_guests, wanted_guests
 from pvefleet.features.guests import owed, start_checks
 from pvefleet.features.guests.backup import hold, standby
+from pvefleet.features.guests.comparison.compare import VOLUME_READS
 from pvefleet.features.guests.comparison.unconfigured import owed_without_config
 from pvefleet.features.guests.locks.removal import unlock_command
 from pvefleet.features.guests.owed_steps import forget_starts_step, owe_starts_step
@@ -126,7 +128,7 @@ class StartCluster(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "cluster.start"
-    reads: ClassVar[Reads] = READS | standby.READS
+    reads: ClassVar[Reads] = READS | standby.READS | VOLUME_READS | {TRANSFER_NETWORKS}
     traits = Traits(
         members_only=True, edits_cluster_files=False, per_guest_codes=start_checks.CODES, step_guard=with_standby_gate
     )
@@ -178,9 +180,6 @@ class StartCluster(Procedure[Premise]):
             unrecorded=tuple(dict.fromkeys((*self.unrecorded, *earlier.unrecorded))),
             standbys=tuple(dict.fromkeys((*self.standbys, *earlier.standbys))),
         )
-
-    def further_reads(self, cluster: Cluster) -> Reads:
-        return start_checks.READS if self._wanted(cluster) else frozenset()
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the unreachable nodes, what forbids a guest's start, and a finding if no shutdown is recorded."""

@@ -27,6 +27,7 @@ from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import Revert, Step
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
+from pvefleet.facts.demand import ask
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
@@ -38,7 +39,7 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.mentions import MENTIONS
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import Reads, Section
+from pvefleet.facts.section import Section
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.failover import data_loss, from_backup
 from pvefleet.features.failover import findings as failover_findings
@@ -192,10 +193,6 @@ class Failover(Procedure[Premise]):
             data_loss.failover_loss(going, last_possible_write(cluster, self.wish)),
         )
 
-    def further_reads(self, cluster: Cluster) -> Reads:
-        needs_backups = failover_findings.is_futile(cluster, self.wish) and self._decide(cluster).without_replica
-        return from_backup.READS if needs_backups else frozenset()
-
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         yield from failover_findings.failover_findings(cluster, self.wish)
         yield from waiting_target_findings(cluster, self.wish.lost)
@@ -212,6 +209,8 @@ class Failover(Procedure[Premise]):
             raise Refused(f"no quorate node reports when {self.wish.lost} left the corosync membership")
         decision = self._decide(cluster)
         if not decision.going:
+            if decision.without_replica and failover_findings.is_futile(cluster, self.wish):
+                ask(*from_backup.READS)
             hint = refusal_advice(cluster, self.wish, decision)
             raise Refused(f"no guest of {self.wish.lost} can be failed over", hint=hint)
         # Drop the details that only the plan shows. Free memory and the time change with every poll.

@@ -30,7 +30,9 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Revert, VerificationStep
 from pvefleet.engine.targets import Target
+from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.features.failover.logical_volumes import check_paths, new_paths
 from pvefleet.features.guests import rescue
@@ -362,7 +364,7 @@ class Salvage(Procedure[Premise]):
 
     name: ClassVar[str] = "guest.salvage"
     traits = Traits(is_rescue=True, stops_all=False, status_task="guest.list")
-    reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, *OLD_VOLUME_READS, *REPLICA_READS})
+    reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, HA, BLACK_BOX, *OLD_VOLUME_READS, *REPLICA_READS})
 
     node: str
     guests: str = "@all"

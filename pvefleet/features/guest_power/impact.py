@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from pvefleet.core.formatting import listed
+from pvefleet.facts.demand import if_polled
 from pvefleet.features.guest_power.obstacles import offline_nodes
 from pvefleet.features.guest_power.premise import Action, PowerGuest, Premise
 from pvefleet.features.ha.resource_steps import DISABLED, IGNORED, STARTED, settings_of
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.quorum.expected_votes import are_confirmed_down
 
 
 def labels(guests: Sequence[PowerGuest]) -> str:
@@ -30,7 +30,9 @@ def impact_lines(cluster: Cluster, premise: Premise, action: Action) -> Iterator
 
 
 def _start(cluster: Cluster, guests: Sequence[PowerGuest]) -> Iterator[str]:
-    if offline := [name for name in offline_nodes(cluster) if not are_confirmed_down(cluster, names=(name,)).met]:
+    with if_polled():
+        offline = [name for name in offline_nodes(cluster) if not cluster.is_confirmed_down(name)]
+    if offline:
         yield (
             f"not checked on {listed(offline)} (offline): a node without quorum cannot start a guest, but still runs "
             "one whose configuration was moved away from it by hand"

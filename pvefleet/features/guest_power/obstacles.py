@@ -22,6 +22,7 @@ from pvefleet.core.findings.kind import Kind
 from pvefleet.core.findings.rescue import failover_command
 from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.task_call import TaskCall
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.machine_states import FROZEN, IO_ERROR, RUNNING, UNRESPONSIVE
 from pvefleet.features.guest_power import checks
 from pvefleet.features.guest_power.other_site import held_link
@@ -142,12 +143,6 @@ def offline_nodes(cluster: Cluster) -> tuple[str, ...]:
     return tuple(peer.name for peer in members.peers if peer.nodeid not in main and peer.name not in read)
 
 
-def last_seen_on_offline_node(cluster: Cluster, guests: Iterable[Guest]) -> bool:
-    """Return whether the start of one of the *guests* needs the evidence that its previous node is down."""
-    judge = _Judge(cluster, Action.START)
-    return any(judge.last_seen_running_on(judge.describe(guest)) for guest in guests)
-
-
 class _Judge:
     """Indexes the facts once, so that the cost is linear in the number of guests."""
 
@@ -257,7 +252,10 @@ class _Judge:
             return (found,)
         risks = tuple(self._unread_nodes(planned)) if action is Action.START else ()
         starts = action is Action.REBOOT or (action is Action.START and guest.state is GuestState.STOPPED)
-        if starts and (missing := next(start_obstacles(self._facts, guest), None)):
+        # Probing the storages and pools would take longer than most starts.
+        with if_polled():
+            missing = next(start_obstacles(self._facts, guest), None) if starts else None
+        if missing:
             return (*risks, Obstacle(START_WOULD_FAIL, str(guest.vmid), missing.why, missing.fix))
         return risks
 

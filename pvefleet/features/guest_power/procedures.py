@@ -23,14 +23,14 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.agent.black_box import BLACK_BOX
-from pvefleet.facts.base import BASE
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import HOST_RESOURCES
 from pvefleet.facts.observation import ProblemKind, Seen, polled
 from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.quorum.memberships import EVIDENCE
+from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.section import Reads
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.guest_power import checks, other_site, provider_checks, steps
@@ -38,7 +38,6 @@ from pvefleet.features.guest_power.impact import impact_lines, labels
 from pvefleet.features.guest_power.obstacles import (
     Assessment,
     assess,
-    last_seen_on_offline_node,
     obstacle_findings,
     offline_nodes,
 )
@@ -61,7 +60,7 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.node import ClusterNode
 
-_READS = steps.READS | {GUEST_CONFIGS, HA, OWED_STARTS}
+_READS = steps.READS | {GUEST_CONFIGS, HA, OWED_STARTS, BLACK_BOX, TRANSFER_NETWORKS}
 _START_READS = frozenset({REPLICATION_CONFIG, LOCAL_VOLUMES, HOST_RESOURCES})
 
 
@@ -118,7 +117,8 @@ class ChangePower(Procedure[Premise]):
                 message = f"skipping {what}: {listed(vmids)}"
                 yield GUESTS_NOT_APPLICABLE.finding(cluster, message, guests=selector_for(vmids))
         yield from obstacle_findings(facts, assessment.blocked, self.action)
-        yield from unlisted_storage_findings(facts, selection.guests)
+        if self.action in (Action.START, Action.REBOOT):
+            yield from unlisted_storage_findings(facts, selection.guests)
         pending = assess(facts, selection.guests, self.action, self.accepted) if self.accepted else assessment
         yield from provider_checks.outage_findings(facts, {guest.vmid for guest in pending.pending}, self.action)
 
@@ -210,7 +210,7 @@ class StartGuests(ChangePower):
 
     name: ClassVar[str] = "guest.start"
     action: ClassVar[Action] = Action.START
-    reads: ClassVar[Reads] = ChangePower.reads | _START_READS | {BLACK_BOX} | other_site.START_READS
+    reads: ClassVar[Reads] = ChangePower.reads | _START_READS | other_site.START_READS
 
     off: tuple[tuple[str, str], ...] = ()
 
@@ -232,12 +232,6 @@ class StartGuests(ChangePower):
         if vmids := self._owed(cluster).intersection(guest.vmid for guest in startable):
             yield from start_checks.data_findings(cluster, vmids)
             yield from start_checks.blocking_doubt_findings(cluster, vmids)
-
-    def further_reads(self, cluster: Cluster) -> Reads:
-        reads: Reads = start_checks.READS if self._owed(cluster) else frozenset()
-        if offline_nodes(cluster) and last_seen_on_offline_node(cluster, self.select(cluster).guests):
-            reads |= {BASE, EVIDENCE}
-        return reads
 
     def _owed(self, cluster: Cluster) -> frozenset[int]:
         """Return the selected guests that are held or owed a start. Their data is compared with their configuration."""
@@ -361,7 +355,7 @@ class ResumeGuests(ChangePower):
 
     name: ClassVar[str] = "guest.resume"
     action: ClassVar[Action] = Action.RESUME
-    reads: ClassVar[Reads] = ChangePower.reads | {BLACK_BOX} | hold.READS
+    reads: ClassVar[Reads] = ChangePower.reads | hold.READS
 
     def premise(self, cluster: Cluster) -> Premise:
         premise = ChangePower.premise(self, cluster)
@@ -374,7 +368,8 @@ def timeout_findings(cluster: Cluster, guests: Sequence[Guest], action: Action) 
     """Yield a finding for each node on which a required source timed out. The engine then retries the poll."""
     for node in cluster.responding_nodes:
         own = [guest for guest in guests if guest.node == node.name]
-        sources = _required_sources(node, own, action) if own else ()
+        with if_polled():
+            sources = list(_required_sources(node, own, action) if own else ())
         if seen := next((seen for seen in sources if seen and seen.kind is ProblemKind.TIMED_OUT), None):
             message = f"the plan depends on {seen.source}, which timed out on {node.name}"
             yield REQUIRED_SOURCE_UNREAD.finding(node.name, message)

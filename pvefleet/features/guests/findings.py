@@ -26,6 +26,7 @@ from pvefleet.core.findings.guests import (
 from pvefleet.core.findings.joining import NODE_REINSTALLED, NODE_SEPARATED
 from pvefleet.core.formatting import count, selector_for
 from pvefleet.core.node_runtime.allow_list.lines import without_digits
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.observation import ProblemKind, Seen, polled
 from pvefleet.features.guests.locks.findings import lock_findings
@@ -273,5 +274,6 @@ def _numbers(vmids: Sequence[int]) -> str:
     return f"{shown} and {len(vmids) - _MAX_LISTED} more" if len(vmids) > _MAX_LISTED else shown
 
 
+@if_polled()
 def _observations(node: ClusterNode) -> list[Seen[Any]]:
     return polled(node.local_guests, node.config_files, node.guest_pools, node.ha_resources, node.running_tasks)

@@ -8,15 +8,13 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guests import GUEST_RUNS_OUTSIDE_CLUSTER, RUNS_ON_SEVERAL_NODES, RUNS_WITHOUT_CONF
 from pvefleet.core.findings.node_restore import GUEST_OPTIONS_MISSING
 from pvefleet.core.findings.unexplained_data import UNEXPLAINED_DISKS
-from pvefleet.facts.section import Reads
-from pvefleet.features.guests.comparison.compare import VOLUME_READS, compare_with_config
+from pvefleet.features.guests.comparison.compare import compare_with_config
 from pvefleet.features.guests.comparison.findings import discrepancy_findings, doubt_findings
 from pvefleet.features.guests.comparison.staleness import awaits_verification
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 
-READS: Reads = VOLUME_READS
 CODES: frozenset[str] = frozenset(
     {UNEXPLAINED_DISKS, GUEST_RUNS_OUTSIDE_CLUSTER, RUNS_ON_SEVERAL_NODES, RUNS_WITHOUT_CONF, GUEST_OPTIONS_MISSING}
 )

@@ -28,6 +28,8 @@ from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep
 from pvefleet.engine.targets import Target
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.section import Section
@@ -116,7 +118,7 @@ class RemoveLock(Procedure[Premise]):
     name: ClassVar[str] = "guest.unlock"
     any_lock: ClassVar[bool] = True
     """Also remove locks of an unknown kind, which requires the task list of every node."""
-    reads: ClassVar[frozenset[Section]] = _EVIDENCE_READS | {GUEST_CONFIGS, *READS}
+    reads: ClassVar[frozenset[Section]] = _EVIDENCE_READS | {GUESTS, GUEST_CONFIGS, HELD_GUESTS, *READS}
     traits = Traits(status_task="guest.list")
 
     guest: str

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from pvefleet.core.storage.naming import Place, base_name, snapshot_pattern, snapshot_places
 from pvefleet.core.storage.types import Backend, type_named
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.storage.volumes import StorageVolumes
 from pvefleet.features.guests.volume_users import disk_name
 from pvefleet.model.cached_per_facts import cached_per_facts
@@ -53,8 +54,9 @@ def is_snapshot_listed(cluster: Cluster, node: str, volume: str, name: str) -> b
 
 
 @cached_per_facts
+@if_polled()
 def _places_by_storage(cluster: Cluster, node: str) -> Mapping[str, tuple[str, frozenset[Place]]]:
-    """Return the type and the contents of each listed storage."""
+    """Return the type and the contents of each listed storage. A listing is too slow for every plan to ask for it."""
     return {
         listing.storage: (listing.type, listed_places(listing))
         for listing in cluster.node(node).volume_listings.or_else(())

@@ -18,10 +18,11 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import Revert
+from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC
 from pvefleet.facts.quorum.memberships import EVIDENCE
-from pvefleet.facts.section import Reads, Section
+from pvefleet.facts.section import Reads
 from pvefleet.features.guests import start_checks
 from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.steps import guest_state
@@ -67,7 +68,7 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class _SwitchHa(Procedure[Premise]):
-    reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, HA})
+    reads: ClassVar[Reads] = frozenset({COROSYNC, HA})
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,7 +157,9 @@ class ArmHa(_SwitchHa):
     """
 
     name: ClassVar[str] = "ha.arm"
-    reads: ClassVar[frozenset[Section]] = _SwitchHa.reads | guest_state.READS | keep_in_place.READS | {EVIDENCE}
+    reads: ClassVar[frozenset[Section]] = (
+        _SwitchHa.reads | guest_state.READS | keep_in_place.READS | {EVIDENCE, HELD_GUESTS}
+    )
     traits = Traits(step_guard=with_standby_gate)
 
     stated_off: tuple[tuple[str, str], ...] = field(default=(), metadata=stored_as("off"))
@@ -179,9 +182,6 @@ class ArmHa(_SwitchHa):
     @property
     def nothing_to_do_reason(self) -> str:
         return "HA is already armed"
-
-    def further_reads(self, cluster: Cluster) -> Reads:
-        return start_checks.READS | standby.READS if _arming_starts_guests(cluster) else frozenset()
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield what forbids the start of an HA guest: an instance on a standby, or unexplained data."""

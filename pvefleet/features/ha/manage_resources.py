@@ -21,8 +21,9 @@ from pvefleet.facts.base import QUORUM
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.features.guests.backup.other_site import require_not_held
@@ -72,7 +73,7 @@ class _ManageGuests(Procedure[Premise]):
     """The base class of procedures that change HA resources. *guests* is a selector, as for ``guest.list``."""
 
     reads: ClassVar[frozenset[Section]] = frozenset(
-        {QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, HELD_GUESTS}
+        {QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION, HELD_GUESTS, TRANSFER_NETWORKS}
     )
     traits = Traits(status_task="ha.status", step_guard=with_provider_gate)
 

@@ -19,9 +19,10 @@ from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.sources.bandwidth import BANDWIDTH_LIMITS
@@ -39,7 +40,7 @@ from pvefleet.model.ha.rules import resolve_rules
 from pvefleet.model.ha.state import HaModel
 
 _MAX_RULES = 4
-READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM})
+READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION, ROOM, TRANSFER_NETWORKS})
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,6 +31,7 @@ from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import OnResume, Step, VerificationStep
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.host.services import HA_DAEMONS, SCHEDULER, UNIT_STATES, WEB_DAEMONS
 from pvefleet.facts.quorum.corosync import COROSYNC
 from pvefleet.facts.section import Reads
@@ -91,7 +92,7 @@ class Update(Procedure[UpdatePremise]):
     traits = Traits(
         depends_on=("quorum", "guest_processes", "ha.watchdog"), members_only=True, edits_cluster_files=False
     )
-    reads: ClassVar[Reads] = update_need.READS | guest_state.READS | {COROSYNC, UNIT_STATES}
+    reads: ClassVar[Reads] = update_need.READS | guest_state.READS | {COROSYNC, UNIT_STATES, GUEST_CONFIGS}
 
     nodes: tuple[str, ...]
     accepted: tuple[str, ...] = ()

@@ -10,7 +10,7 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.guests.machine_states import is_onboot
 from pvefleet.facts.section import Reads
 from pvefleet.features.guests.backup import standby
-from pvefleet.features.guests.comparison.compare import INSTANCE_READS, compare_with_config
+from pvefleet.features.guests.comparison.compare import INSTANCE_READS, compare_instances
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.outside import guest_identifiers
 from pvefleet.model.guests.ownership import guest_list_of, guests_on
@@ -20,7 +20,7 @@ READS: Reads = INSTANCE_READS | standby.READS
 
 def other_instances(cluster: Cluster, name: str) -> Mapping[int, str]:
     """Return a clause for each guest of the node *name* that also exists on another node or on a standby."""
-    comparison = compare_with_config(cluster)
+    comparison = compare_instances(cluster)
     others = [guest for guest in cluster.guests if guest.node != name]
     by_key = {key: guest for guest in others for key in (guest.vmid, *guest_identifiers(guest.conf))}
     on_standbys = {pair.original.vmid: pair.description for pair in standby.second_instances(cluster)}
@@ -55,7 +55,7 @@ def _exclusive_guests(cluster: Cluster, name: str) -> set[int]:
     outside = cluster.outside_hosts
     members = (member for member in cluster.quorate_nodes if member.name != name and member.name not in outside)
     owned = next((member.known_guests.value for member in members if member.known_guests.is_read), None)
-    if owned is None or compare_with_config(cluster).doubts or standby.unread_standbys(cluster):
+    if owned is None or compare_instances(cluster).doubts or standby.unread_standbys(cluster):
         return set()
     assigned = {guest.vmid for guest in owned if guest.node == cluster.node(name).pve_name}
     readable = {vmid for vmid, conf in cluster.node(name).own_configs.or_else({}).items() if conf}

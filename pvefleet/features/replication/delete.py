@@ -13,6 +13,7 @@ from pvefleet.core.formatting import size
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.replicas import jobs as replication_jobs
@@ -55,7 +56,7 @@ class DeleteJob(Procedure[DeleteJobPremise]):
     """Remove a replication job. *how* determines what happens to its replica."""
 
     name: ClassVar[str] = "replication.delete"
-    reads: ClassVar[frozenset[Section]] = REPLICA_READS
+    reads: ClassVar[frozenset[Section]] = REPLICA_READS | {HA}
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     job: str

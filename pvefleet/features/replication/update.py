@@ -16,6 +16,7 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import Revert
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.features.guests import rescue
@@ -60,7 +61,7 @@ class ChangeJobPremise:
 class _ChangeJob(Procedure[ChangeJobPremise]):
     """Base class of the procedures that change one job. The job must exist and must not be marked for removal."""
 
-    reads: ClassVar[frozenset[Section]] = frozenset({REPLICATION})
+    reads: ClassVar[frozenset[Section]] = frozenset({REPLICATION, GUEST_CONFIGS})
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     job: str

@@ -13,6 +13,7 @@ from pvefleet.core.findings.config import CONF_FAILS_RESTART
 from pvefleet.core.findings.guests import STORAGE_SNAPSHOTS_UNREAD
 from pvefleet.core.findings.output import OUTPUT_UNPARSABLE, SOURCE_NOT_RECORDED
 from pvefleet.core.findings.replication import REPLICATION_STATE_UNKNOWN
+from pvefleet.facts.demand import if_polled
 from pvefleet.features.reporting.unknown_causes import with_fallback
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.advice.fixes import advise
@@ -42,6 +43,7 @@ class CommonFields(TypedDict):
     guests_known: bool
 
 
+@if_polled()
 def common_fields(
     cluster: Cluster,
     findings: Iterable[Finding],

@@ -34,6 +34,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION as REPLICATION_SECTION
 from pvefleet.facts.guests.transfers import TransferKind
 from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.volumes import VOLUMES
@@ -145,7 +146,18 @@ class RollbackGuest(Procedure[Premise]):
         depends_on=("guest_processes",), status_task="guest.list", next_task="guest.list", step_guard=with_provider_gate
     )
     reads: ClassVar[frozenset[Section]] = frozenset(
-        {GUEST_CONFIGS, GUESTS, HA, REPLICATION_SECTION, ZFS, ZFS_REFERENCES, VOLUMES, HELD_GUESTS, *READS}
+        {
+            GUEST_CONFIGS,
+            GUESTS,
+            HA,
+            REPLICATION_SECTION,
+            ZFS,
+            ZFS_REFERENCES,
+            VOLUMES,
+            HELD_GUESTS,
+            TRANSFER_NETWORKS,
+            *READS,
+        }
     ) | {QEMU_VERSIONS, MAPPED_DEVICES, FULL_CEPH_POOLS}
 
     guest: str

@@ -7,6 +7,8 @@ from typing import ClassVar
 
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.steps.guest_lanes import READS
 from pvefleet.features.guests.unlock import RemoveLock
@@ -18,4 +20,4 @@ class UnlockGuest(RemoveLock):
 
     name: ClassVar[str] = "snapshot.unlock"
     any_lock: ClassVar[bool] = False
-    reads: ClassVar[frozenset[Section]] = frozenset({QUORUM, GUEST_CONFIGS, *READS})
+    reads: ClassVar[frozenset[Section]] = frozenset({QUORUM, GUESTS, GUEST_CONFIGS, HELD_GUESTS, *READS})

@@ -10,6 +10,7 @@ from parsers.guest_conf import GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.core.storage.naming import Place, snapshot_places
 from pvefleet.core.storage.types import Backend, directory_of, is_shared, type_named, uses_volume_chain
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.storage.volumes import StorageVolumes
 from pvefleet.features.guests.replicas.snapshot_disks import expected_snapshots
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
@@ -90,6 +91,7 @@ def missing_guest_orphans(cluster: Cluster, on: Sequence[str]) -> Iterator[Candi
 
 
 @cached_per_facts
+@if_polled()
 def complete_listings(cluster: Cluster) -> Mapping[str, Mapping[str, Contents]]:
     """Return the contents of each complete listing, by node and storage."""
     return {

@@ -31,6 +31,7 @@ from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.storage import RUN_STORAGE
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.ceph import CEPH
+from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.features.certificates.checks import certificate_findings
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 from pvefleet.features.guests.comparison.findings import unexplained_data_findings
@@ -65,7 +66,7 @@ from pvefleet.model.unread_sources import source_timeout_findings
 
 _READ_ON_DEMAND = (
     *(section for need in NEEDS for section in need.sections),
-    *(BANDWIDTH_LIMITS, GUEST_MARKS, NEIGHBORS, RUN_STORAGE, STORAGE_STATES, STORAGES),
+    *(BANDWIDTH_LIMITS, GUEST_MARKS, NEIGHBORS, PLUGIN_SHARING, RUN_STORAGE, STORAGE_STATES, STORAGES),
 )
 """The sections that add details to a finding if a follow-up poll or a plan has read them."""
 

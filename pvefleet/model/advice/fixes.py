@@ -14,12 +14,14 @@ from pvefleet.core.findings import config, links, node, pmxcfs, quorum
 from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import UNKNOWN_HOST, ClusterFacts
+from pvefleet.facts.demand import if_polled
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.advice.cautions import with_caution
 from pvefleet.model.advice.common_cause import FILE_FAULTS, with_common_cause
 from pvefleet.model.advice.prerequisites import with_prerequisite
 
 
+@if_polled()
 def advise(
     facts: ClusterFacts, findings: Iterable[Finding], *, planned_task: str = "", tolerated: Collection[Finding] = ()
 ) -> list[Finding]:

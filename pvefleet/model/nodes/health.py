@@ -18,6 +18,7 @@ from pvefleet.core.node_name import node_name
 from pvefleet.core.task_call import TaskCall
 from pvefleet.core.versions import node_with_oldest_version
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.observation import NOT_KEPT, Problem, ProblemKind, Seen
 from pvefleet.model.membership import in_no_cluster, may_be_standalone
@@ -126,6 +127,7 @@ _RESTORE_CONF = (
 )
 
 
+@if_polled()
 def invalid_conf_files(node: NodeFacts) -> list[Seen[Any]]:
     """Return the copies of corosync.conf that cannot be parsed, unless corosync is known to accept them."""
     local, shared = node.conf_running_file, node.conf_cluster_file

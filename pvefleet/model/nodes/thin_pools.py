@@ -12,7 +12,7 @@ from pvefleet.core.storage.types import thin_pool_of
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES, ThinPool
 from pvefleet.model.cached_per_facts import cached_per_facts
-from pvefleet.model.replicas.jobs import replication_view
+from pvefleet.model.replicas.jobs import defined_storages
 
 _DATA_LIMIT = 0.95
 _METADATA_LIMIT = 0.90
@@ -73,7 +73,7 @@ def stopped_storages(facts: ClusterFacts, node: str) -> Mapping[str, PoolFault]:
     """Return the storages whose thin pool on *node* stops writes. *facts* need storage.cfg and MAPPED_DEVICES."""
     owner = facts.responding_node(node)
     faults = {fault.name: fault for fault in stopped_pools(owner)} if owner else {}
-    defined = replication_view(facts).storages.value if faults else {}
+    defined = defined_storages(facts).value if faults else {}
     pools = {name: thin_pool_of(storage) for name, storage in defined.items()}
     return {name: faults[pool] for name, pool in pools.items() if pool in faults}
 

@@ -12,11 +12,11 @@ from parsers.guest_conf import GuestConf
 from parsers.replication_cfg import ReplicationJob
 from parsers.replication_state import ReplicationState
 from parsers.storage_cfg import Storage
-from pvefleet.core.storage.types import is_sharing_unknown, with_reported_sharing
+from pvefleet.core.storage.types import known_types, with_reported_sharing
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.replication import REPLICATION, HeldSnapshot, JobsFile, NodeZone
+from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG, HeldSnapshot, JobsFile, NodeZone
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
@@ -162,7 +162,7 @@ def replication_view(facts: ClusterFacts) -> ReplicationView:
         guests=reported_guests(facts),
         names={vmid: conf.get("name") or conf.get("hostname") or "" for vmid, conf in configs.items()},
         configs=configs,
-        storages=Seen.derived("/etc/pve/storage.cfg", _storages(facts, ordered)),
+        storages=defined_storages(facts),
         owners={
             node.name: owner for node in facts.responding_nodes if (owner := _owner(node, members, names)) is not None
         },
@@ -205,19 +205,20 @@ def _configs(ordered: tuple[NodeFacts, ...]) -> Mapping[int, GuestConf]:
 def storages_by_id(facts: ClusterFacts, storages: Sequence[Storage]) -> Mapping[str, Storage]:
     """Return *storages* by ID. ROOM or PLUGIN_SHARING also shows whether a third-party storage is shared."""
     with if_polled():
-        answers = [node[ROOM].sharing for node in facts.responding_nodes if ROOM in node.sections]
-    if not any(answers) and any(map(is_sharing_unknown, storages)):
+        answers: list[Mapping[str, bool] | None] = [
+            node[ROOM].sharing for node in facts.responding_nodes if ROOM in node.sections
+        ]
+    if not any(answers) and any(storage.type not in known_types() for storage in storages):
         answers = [node[PLUGIN_SHARING].or_none for node in facts.responding_nodes]
     sharing: Mapping[str, bool] = next(filter(None, answers), {})
     return {storage.id: with_reported_sharing(storage, sharing) for storage in storages}
 
 
-def _storages(facts: ClusterFacts, ordered: tuple[NodeFacts, ...]) -> Mapping[str, Storage] | None:
-    for node in ordered:
-        storages = node[REPLICATION].storages.or_none
-        if storages is not None:
-            return storages_by_id(facts, storages)
-    return None
+@cached_per_facts
+def defined_storages(facts: ClusterFacts) -> Seen[Mapping[str, Storage]]:
+    """Return the storages in the most reliable copy of storage.cfg, by ID."""
+    copies = (node[REPLICATION_CONFIG].storages for node in nodes_by_authority(facts))
+    return Seen.first_read("/etc/pve/storage.cfg", copies).map(lambda storages: storages_by_id(facts, storages))
 
 
 def _owner(node: NodeFacts, members: Membership, names: NodeNames) -> Owner | None:

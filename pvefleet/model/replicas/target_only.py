@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from parsers.guest_conf import GuestConf
@@ -84,7 +84,7 @@ class Pool:
     version: str = ""
     node: str = ""
     states: Mapping[str, str] | None = None
-    scans: Mapping[str, FileScan] = field(default_factory=dict)
+    scans: Callable[[], Mapping[str, FileScan]] = field(default=dict, compare=False)
     guest_disks: Mapping[int, list[str]] = field(default_factory=dict)
     thick_salvaged: tuple[str, ...] = ()
 
@@ -95,9 +95,10 @@ class Pool:
 
     def has_changed(self, name: str) -> bool | None:
         """Return whether a dataset's content has changed since its last snapshot, or None if that is unknown."""
-        dataset, snapshots, scan = self.datasets[name], self.snapshots.get(name), self.scans.get(name)
+        dataset, snapshots = self.datasets[name], self.snapshots.get(name)
         if dataset.volume or not dataset.written or not snapshots:
             return dataset.written > 0
+        scan = self.scans().get(name)
         if scan is None or (scan.snapshot_guid, scan.written) != (snapshots[-1].guid, dataset.written):
             return None
         return scan.changed
@@ -133,7 +134,7 @@ def read_pool(member: NodeFacts, seen: ZfsFacts) -> Pool | None:
         seen.version.or_none or "",
         member.name,
         seen.pool_states,
-        member.get(REPLICA_FILES) or {},
+        lambda: member.get(REPLICA_FILES) or {},
         guest_disks,
         tuple(dataset.name for dataset in seen.datasets.value if dataset.reservation and "/salvage-" in dataset.name),
     )

@@ -9,6 +9,7 @@ from typing import Any
 
 from parsers.ip_addr import Interface
 from pvefleet.core.finding import Finding
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.host.network import NETWORK, NetworkFiles
 from pvefleet.facts.host.next_boot import NEXT_BOOT
 from pvefleet.facts.observation import Seen
@@ -102,7 +103,9 @@ def _network_findings(
 
 def _changes_kernel(node: ClusterNode) -> bool:
     """Check that another kernel is installed for the next boot, or is part of the pending upgrade if that was read."""
-    boot, upgrade = node.kernels.or_none, node.pending_upgrade.or_none
+    boot = node.kernels.or_none
+    with if_polled():
+        upgrade = node.pending_upgrade.or_none
     installs = upgrade.installs if upgrade else ()
     is_pending = any(_KERNEL_PACKAGE.match(package.name) for package in installs)
     return is_pending or (boot is not None and kernel_of(node) != boot.running)

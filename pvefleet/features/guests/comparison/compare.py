@@ -1,8 +1,8 @@
 """Compare the guest configurations with the volumes, backups and processes that exist.
 
 A configuration that comes from a backup, or from a node that was away, lacks what happened since. Every change that
-releases, starts or replicates guests after such a gap calls :func:`compare_with_config`. It compares the parts that the
-poll has requested, so each caller chooses the cost. With :data:`standby.READS`, it includes the declared standbys.
+releases, starts or replicates guests after such a gap calls :func:`compare_with_config`. It includes the backups and
+the declared standbys if the poll has read them.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
+from pvefleet.facts.demand import ask, if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
@@ -48,11 +49,19 @@ def compare_with_config(cluster: Cluster, *, archives: Archives | None = None) -
     Args:
         archives: the configurations inside :func:`backups_to_read`, if the caller has read them.
     """
+    ask(*VOLUME_READS)
     found = _without_archives(cluster)
     if archives is None:
         return found
     by_vmid = _by_vmid([*found.discrepancies, *_compare_archives(cluster, archives)])
     return replace(found, by_vmid=by_vmid, archives=archives)
+
+
+def compare_instances(cluster: Cluster) -> Comparison:
+    """Compare the running guests with the configuration. The volumes count only if they were read anyway."""
+    ask(*INSTANCE_READS)
+    with if_polled():
+        return _without_archives(cluster)
 
 
 def backups_to_read(cluster: Cluster) -> list[RestorePoint]:
@@ -67,7 +76,9 @@ def _without_archives(cluster: Cluster) -> Comparison:
     has_volumes = all(GUEST_VOLUMES in node.sections for node in cluster.nodes)
     listing = list_volumes(cluster) if has_volumes else VolumeListing({}, ())
     doubts = [*_unread_nodes(cluster), *_unread_configs(cluster), *listing.doubts]
-    for name, reason in standby.unread_standbys(cluster).items():
+    with if_polled():
+        unread_standbys = standby.unread_standbys(cluster)
+    for name, reason in unread_standbys.items():
         doubts.append(Doubt(name, f"the standby {name} was not compared: {reason}", cluster=name))
     unread = {doubt.subject for doubt in doubts}
     gaps = (Doubt(gap.storage or gap.node, gap.reason, gap.node) for gap in listed_backups(cluster).gaps)
@@ -128,7 +139,9 @@ def _second_instances(cluster: Cluster) -> Iterator[Discrepancy]:
     for vmid, node in sorted(running.union(inventory.running_unowned)):
         if vmid not in guests or guests[vmid].node != node:
             yield Discrepancy(vmid, Difference.SECOND_INSTANCE, f"guest {vmid} is running on {node}", node)
-    for pair in standby.second_instances(cluster):
+    with if_polled():
+        pairs = standby.second_instances(cluster)
+    for pair in pairs:
         kind = Difference.SECOND_INSTANCE if pair.copy.is_active else Difference.NEWER_DISK
         yield Discrepancy(pair.original.vmid, kind, pair.description, cluster=pair.standby.cluster)
 

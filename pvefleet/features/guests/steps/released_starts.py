@@ -21,7 +21,7 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.features.guests.backup import standby
-from pvefleet.features.guests.comparison.compare import INSTANCE_READS, compare_with_config
+from pvefleet.features.guests.comparison.compare import INSTANCE_READS, compare_instances
 from pvefleet.features.guests.comparison.model import Difference, Instance
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.pending_imports import blocking_import_findings
@@ -235,7 +235,7 @@ def _second_instance_findings(cluster: Cluster, starts: list[_Start], gaining: S
 
 def _instances_elsewhere(cluster: Cluster, starts: Sequence[_Start]) -> dict[int, str]:
     """Return a clause for each guest that runs or would start on another node, or that a standby has taken over."""
-    comparison = compare_with_config(cluster)
+    comparison = compare_instances(cluster)
     found = {pair.original.vmid: pair.description for pair in standby.second_instances(cluster)}
     first_owners: dict[int, str] = {}
     for start in starts:

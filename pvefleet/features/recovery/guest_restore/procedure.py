@@ -28,6 +28,7 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import OtherCluster, Reads
@@ -64,7 +65,7 @@ _READS = (
     | hold.READS
     | owed.READS
     | {GUESTS, GUEST_CONFIGS, REPLICATION, REPLICATION_CONFIG, ZFS, ROOM, SEPARATE_STORAGES, TASKS, BACKUP_JOBS}
-    | {VMID_RULES, TAKEOVERS, BANDWIDTH_LIMITS, MAPPED_DEVICES, FULL_CEPH_POOLS}
+    | {VMID_RULES, TAKEOVERS, BANDWIDTH_LIMITS, MAPPED_DEVICES, FULL_CEPH_POOLS, GUEST_TASKS}
 )
 _SOURCES = ("zfs.datasets", "zfs.snapshots")
 

@@ -20,12 +20,13 @@ from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.steps import blocked_step
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.section import Reads
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.backup import hold
+from pvefleet.features.guests.sources.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.features.guests.sources.trials import RESTORE_TESTS, TrialOutcome, TrialResult
 from pvefleet.features.recovery.guest_restore import trial_steps
 from pvefleet.features.recovery.guest_restore.trial_config import TrialPlan
@@ -51,7 +52,7 @@ class RunRestoreTests(Procedure[Premise]):
     reads: ClassVar[Reads] = (
         trial_steps.READS
         | hold.READS
-        | {GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS, ROOM, SEPARATE_STORAGES, VMID_RULES}
+        | {GUESTS, GUEST_CONFIGS, REPLICATION, ZFS, ROOM, SEPARATE_STORAGES, VMID_RULES, FULL_CEPH_POOLS}
     )
     traits = Traits(
         depends_on=("zfs.datasets", "room.machinery", "room.storages"),

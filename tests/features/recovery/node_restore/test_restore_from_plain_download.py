@@ -15,6 +15,7 @@ from pvefleet.engine.reports.runs import RunState
 from pvefleet.facts.guests.held import read_record
 from pvefleet.features.guest_power.procedures import StartGuests
 from pvefleet.features.guests.backup import hold_program
+from pvefleet.features.guests.comparison.compare import VOLUME_READS
 from pvefleet.features.recovery.backup.command import backup
 from pvefleet.features.recovery.backup.contents import INTERFACES, Backup
 from pvefleet.features.recovery.backup.open_command import open_backup
@@ -59,8 +60,7 @@ def download(tmp_path_factory: pytest.TempPathFactory) -> Download:
 
 
 def planned(world: RebuildWorld, procedure: RestoreNode | StartGuests, *accepted: str) -> Planned:
-    facts = world.facts(*procedure.reads)
-    facts = world.facts(*procedure.reads, *procedure.further_reads(facts))
+    facts = world.facts(*procedure.reads, *VOLUME_READS)
     if reinstalled := procedure.special_hosts.reinstalled:
         facts = reinstalled.with_future_identity(facts)
     result = plan(procedure, facts, [Accept(*key.partition(":")[::2], "checked") for key in accepted])
