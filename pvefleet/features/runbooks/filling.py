@@ -18,6 +18,7 @@ from pvefleet.features.runbooks.conditions import CONDITION_NAMES, Conditions, C
 from pvefleet.features.runbooks.filled import PROGRAMS, Condition, FilledRunbook, FilledStep, NativeCommand
 from pvefleet.features.runbooks.parameters import ResolvedParameters
 from pvefleet.features.runbooks.premise import ENDS, NONE, with_default_premise
+from pvefleet.features.runbooks.rescue_values import RescueValue
 from pvefleet.features.runbooks.runbook import Piece, Runbook, RunbookError, WrittenStep
 from pvefleet.features.runbooks.templates import Templates
 
@@ -31,7 +32,9 @@ def templates_for(runbook: Runbook, values: Mapping[str, Any], translate: Callab
     """Return the template renderer for a runbook, with the cluster's *values* and the condition functions."""
     conditions = Conditions(translate)
     functions = {name: getattr(conditions, name) for name in CONDITION_NAMES}
-    return Templates(runbook.file, {"on_paper": False, "lab_directory": "", **values, **functions})
+    return Templates(
+        runbook.file, {"on_paper": False, "lab_directory": "", "rescue_of": RescueValue, **values, **functions}
+    )
 
 
 def applies_to_cluster(runbook: Runbook, templates: Templates) -> bool:

@@ -207,7 +207,7 @@ def _job_states(cluster: Cluster) -> Iterator[_Failure]:
 
 
 _ceph_daemons = _on_every_node(lambda node: node[CEPH].daemons if node.has(CEPH) else None)
-_PLACED = ".target .refuge .destinations .unreplicated .failing_back"
+_PLACED = ".target .refuge .destinations .unreplicated .failing_back .failover_starts rescue_of"
 _CONFIGURED = (
     f".onboot .startup_rank .shutdown_timeout .datasets .parents .storage .unsaved .half_snapshots .lock .stopped "
     f".taken_over {_PLACED}"
@@ -222,24 +222,24 @@ _DEPENDENCIES: tuple[tuple[Kind, _Failures, str], ...] = (
     (_REQUIRED, _on_any_node(lambda node: node[REPLICATION].storages if node.has(REPLICATION) else None), _CONFIGURED),
     (_REQUIRED, _on_any_node(lambda node: node.replication_jobs if node.has(REPLICATION) else None), _REPLICATED),
     (_REQUIRED, _ha_file("resources"), _HA),
-    (_REQUIRED, _ha_file("groups"), ".failback .ha_group .failing_back .ha_rules"),
-    (_REQUIRED, _ha_file("rules"), ".failing_back .ha_rules"),
+    (_REQUIRED, _ha_file("groups"), ".failback .ha_group .failing_back rescue_of .ha_rules"),
+    (_REQUIRED, _ha_file("rules"), ".failing_back rescue_of .ha_rules"),
     (_REQUIRED, _on_any_node(lambda node: node.get(TAKEOVERS)), ".taken_over"),
     (_REQUIRED, _on_any_node(lambda node: node.get(HELD_GUESTS)), ".taken_over"),
     (_REQUIRED, _ceph_in_use, "ceph"),
     (_OPTIONAL, _membership, "nodes"),
-    (_OPTIONAL, _quorum_states, ".quorate .side"),
+    (_OPTIONAL, _quorum_states, ".quorate .side rescue_of"),
     (_OPTIONAL, _corosync_conf, "links votes qdevice .links .votes .address .ssh .link_options"),
     (_OPTIONAL, _single_configs, _CONFIGURED),
     (_OPTIONAL, placement_failures, _PLACED),
     (_OPTIONAL, _ha_file("rules"), ".refuge"),
-    (_OPTIONAL, _guest_states, ".taken_over .running .stopped .was_running"),
-    (_OPTIONAL, _job_states, ".displaced .rescued .unreplicated .failing_back"),
-    (_OPTIONAL, _on_any_node(lambda node: node.get(OWED_STARTS)), ".rescue_stage .failed_over"),
+    (_OPTIONAL, _guest_states, ".taken_over .running .stopped .was_running .failover_starts rescue_of"),
+    (_OPTIONAL, _job_states, ".displaced .rescued .unreplicated .failing_back rescue_of"),
+    (_OPTIONAL, _on_any_node(lambda node: node.get(OWED_STARTS)), ".rescue_stage .failed_over .left_volumes rescue_of"),
     (_OPTIONAL, _ceph_daemons, ".osds .monitors ceph_without"),
     (_OPTIONAL, _ceph_tree, ".osds ceph_without"),
     (_OPTIONAL, _on_every_node(lambda node: node.zfs_datasets if node.has(ZFS) else None), ".volumes"),
     (_OPTIONAL, _backups, ".backup .backup_node"),
-    (_OPTIONAL, _on_every_node(lambda node: node.version), "release .failback .failing_back"),
+    (_OPTIONAL, _on_every_node(lambda node: node.version), "release .failback .failing_back rescue_of"),
 )
 """The finding, the function that lists failed sources, and the template values that depend on those sources."""

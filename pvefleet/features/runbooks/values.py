@@ -8,13 +8,14 @@ from functools import cache, partial
 
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.storage.types import type_of
-from pvefleet.features.failover.decide import decide_default_failover
+from pvefleet.features.failover.decide import FailoverOptions, decide_failover
 from pvefleet.features.failover.decision import Relocated
+from pvefleet.features.failover.starts import DEFAULT_START, StartPolicy, is_wanted_running, known_states
 from pvefleet.features.guests.needs import needs_from_config
-from pvefleet.features.guests.owed import held_guests
+from pvefleet.features.guests.owed import held_guests, left_volumes
 from pvefleet.features.guests.rescue import moved_guests
 from pvefleet.features.guests.sources.archive_configs import excluded_disks
-from pvefleet.features.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_rank, startup_of
+from pvefleet.features.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_rank
 from pvefleet.features.guests.steps import import_commands
 from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.reporting.fields import cluster_name
@@ -25,9 +26,8 @@ from pvefleet.features.runbooks.unread_sources import placement_failures
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.nodes.black_box import last_seen_guests
 from pvefleet.model.nodes.releases import pve_release
-from pvefleet.model.replicas.jobs import effective_target
+from pvefleet.model.replicas.jobs import DEFAULT_SCHEDULE, effective_target, schedule_of
 from pvefleet.model.replicas.unreplicated import (
     displaced_guests,
     endangered_by_rejoin,
@@ -142,6 +142,8 @@ class GuestValue:
     """For a guest in the ``rescued`` list of a node: moved, running, back or saved, as in ``rescue.Stage``."""
     failed_over: bool = False
     """True if ``guest.failover`` has rescued the guest, so that its former node was confirmed down."""
+    left_volumes: tuple[str, ...] = ()
+    """The local volumes that a rescued guest had on its former node, if it was restored from a backup."""
     failback: bool = False
     startup_rank: tuple[bool, int] = (True, 0)
     """A sort key for the startup order, in which guests without an order come last."""
@@ -162,7 +164,9 @@ class GuestValue:
     jobs: list[JobValue] = field(default_factory=list)
     together: list[GuestValue] = field(default_factory=list)
     """The HA guests that always move with this guest, including the guest itself."""
-    _failover: Callable[[], str] = str
+    _policy: StartPolicy = DEFAULT_START
+    _failover: Callable[[StartPolicy], tuple[str, bool]] = field(default=lambda _: ("", False))
+    """Returns the target of a failover, and whether the failover may start the guest there."""
     _by_ha: Callable[[], str] = str
 
     def __str__(self) -> str:
@@ -201,7 +205,19 @@ class GuestValue:
     @property
     def target(self) -> NodeValue | None:
         """The node to which ``guest.failover`` would move the guest; None if it would not move the guest."""
-        return next((node for node in self.node.others if node.name == self._failover()), None)
+        return next((node for node in self.node.others if node.name == self._failover(self._policy)[0]), None)
+
+    @property
+    def failover_starts(self) -> bool:
+        """Whether a failover starts the guest. A printout also knows the states that no black box has recorded."""
+        is_selected = {
+            StartPolicy.ALL: True,
+            StartPolicy.UNLESS_STOPPED: not self.stopped,
+            StartPolicy.WAS_RUNNING: self.was_running,
+            StartPolicy.ONBOOT: self.onboot,
+            StartPolicy.NONE: False,
+        }
+        return is_selected[self._policy] and self.target is not None and self._failover(self._policy)[1]
 
     @property
     def refuge(self) -> NodeValue:
@@ -217,7 +233,7 @@ class JobValue:
     id: str
     guest: GuestValue
     target: NodeValue
-    schedule: str = "*/15"
+    schedule: str = DEFAULT_SCHEDULE
     enabled: bool = True
 
     def __str__(self) -> str:
@@ -265,7 +281,7 @@ def cluster_values(cluster: Cluster, entries: Sequence[NodeEntry]) -> dict[str, 
     guests = _guests(cluster, nodes)
     replication = cluster.replication
     jobs = [
-        JobValue(job.id, guests[job.guest], nodes[target], job.schedule or "*/15", not job.disabled)
+        JobValue(job.id, guests[job.guest], nodes[target], schedule_of(job), not job.disabled)
         for job in replication.jobs
         if job.guest in guests and (target := effective_target(replication, job)) in nodes
     ]
@@ -280,6 +296,7 @@ def cluster_values(cluster: Cluster, entries: Sequence[NodeEntry]) -> dict[str, 
         if moved.home in nodes and moved.vmid in guests:
             rescued = guests[moved.vmid]
             rescued.rescue_stage, rescued.failed_over = moved.stage.name.lower(), moved.by_failover
+            rescued.left_volumes = left_volumes(cluster, moved.vmid, moved.home)
             nodes[moved.home].rescued.append(rescued)
     _add_ha_rules(cluster, nodes, guests)
     deleted = {vmid: _deleted_guest(cluster, nodes, vmid) for vmid in deleted_vmids(cluster)}
@@ -313,7 +330,7 @@ def _deleted_guest(cluster: Cluster, nodes: Mapping[str, NodeValue], vmid: int) 
     jobs = [job for job in cluster.replication.jobs_of(vmid) if job.target in nodes]
     last_nodes = (*(job.source or "" for job in jobs), backup_to_restore(cluster, vmid, "")[0], *nodes)
     guest = GuestValue(str(vmid), next(nodes[name] for name in last_nodes if name in nodes), exists=False)
-    guest.jobs = [JobValue(job.id, guest, nodes[job.target], job.schedule or "*/15", not job.disabled) for job in jobs]
+    guest.jobs = [JobValue(job.id, guest, nodes[job.target], schedule_of(job), not job.disabled) for job in jobs]
     return guest
 
 
@@ -338,7 +355,7 @@ def _node(cluster: Cluster, entry: NodeEntry) -> NodeValue:
         links=dict(peer.addresses if peer else entry.links),
         bmc=str(entry.bmc.endpoint) if entry.bmc else "",
         votes=peer.votes if peer else 1,
-        answers=any(node.name == entry.name for node in cluster.responding_nodes),
+        answers=cluster.node(entry.name).responded,
         osds=tuple(sorted(osd for osd, host in ceph_health.osd_hosts(cluster).items() if host == entry.name)),
         monitors=daemons.monitors if daemons else (),
         quorate=partition is not None and partition.quorate,
@@ -349,21 +366,22 @@ def _node(cluster: Cluster, entry: NodeEntry) -> NodeValue:
 
 def _guests(cluster: Cluster, nodes: Mapping[str, NodeValue]) -> dict[int, GuestValue]:
     @cache
-    def going(node: str) -> Mapping[int, Relocated]:
-        return {guest.vmid: guest for guest in decide_default_failover(cluster, node).going}
+    def going(node: str, policy: StartPolicy) -> Mapping[int, Relocated]:
+        decision = decide_failover(cluster, FailoverOptions(node, start=policy), hypothetical=True)
+        return {guest.vmid: guest for guest in decision.going}
 
-    def failover(guest: Guest) -> str:
-        if moved := going(guest.node).get(guest.vmid):
-            return moved.target
+    def failover(guest: Guest, policy: StartPolicy) -> tuple[str, bool]:
+        if moved := going(guest.node, policy).get(guest.vmid):
+            return moved.target, moved.start
         # A node that was not fully read may still take the guest: assume a replica on the target of every job.
         value = values[guest.vmid]
         likely = [job.target for job in value.jobs if job.enabled] if value.datasets else value.node.others
         usable = (node.name for node in likely if node.name in uncertain and (value.datasets or node.name in failed))
-        return "" if value.ha or guest.vmid not in movable else next(usable, "")
+        return "" if value.ha or guest.vmid not in movable else next(usable, ""), True
 
     movable: set[int] = set()
     failed = {node for node, _ in placement_failures(cluster)}
-    uncertain = failed | {name for name in nodes_with_unread_pools(cluster) if name in nodes and nodes[name].answers}
+    uncertain = failed | {node.name for node in cluster.responding_nodes if node.has_unknown_replicas}
 
     predictions = cache(partial(predict_ha_guests, cluster))
 
@@ -372,16 +390,14 @@ def _guests(cluster: Cluster, nodes: Mapping[str, NodeValue]) -> dict[int, Guest
         prediction = predictions(guest.node, drained=guest.state is not GuestState.STOPPED).get(guest.vmid)
         return (prediction.target or "") if prediction else ""
 
-    ha = cluster.ha
-    resources = ha.resources.or_else({})
-    remembered = {node.name: last_seen_guests(cluster, node.name) for node in cluster.nodes if not node.responded}
-    storages = cluster.storages.or_else({})
-    held = held_guests(cluster).or_else({})
+    ha, storages, held = cluster.ha, cluster.storages.or_else({}), held_guests(cluster).or_else({})
     values: dict[int, GuestValue] = {}
     for guest in (guest for guest in cluster.guests if guest.node in nodes and guest.outside is None):
-        resource, conf = resources.get(sid_of(guest)), guest.conf
-        last = remembered.get(guest.node, {}).get(guest.vmid)
+        resource, conf = ha.resources.or_else({}).get(sid_of(guest)), guest.conf
         group = failback_group(ha, resource) if resource else None
+        was_running = {GuestState.RUNNING: True, GuestState.STOPPED: False}.get(guest.state)
+        if not nodes[guest.node].answers:
+            was_running = known_states(cluster, guest.node).get(guest.vmid, was_running)
         value = GuestValue(
             id=str(guest.vmid),
             node=nodes[guest.node],
@@ -389,7 +405,7 @@ def _guests(cluster: Cluster, nodes: Mapping[str, NodeValue]) -> dict[int, Guest
             name=guest.name or "",
             running=guest.state is GuestState.RUNNING,
             ha=resource is not None and resource.state != "ignored",
-            stopped=guest.state is GuestState.STOPPED or (last is not None and not last.was_running),
+            stopped=was_running is False or guest.is_template,
             failback=resource is not None and failback_enabled(ha, resource),
             ha_group=group.name if group else "",
             lock=guest.lock or "",
@@ -397,15 +413,13 @@ def _guests(cluster: Cluster, nodes: Mapping[str, NodeValue]) -> dict[int, Guest
             _by_ha=partial(by_ha, guest),
         )
         if conf is not None:
-            guest_needs = needs_from_config(guest.vmid, guest.type, conf, storages)
-            value.onboot, value.datasets = guest_needs.onboot, tuple(disk.dataset for disk in guest_needs.disks)
-            is_kept_off = guest.vmid in held or guest_needs.lock == "suspended"
-            value.stopped |= guest_needs.template or (is_kept_off and not (value.running or value.onboot))
-            startup = startup_of(conf)
-            value.startup_rank = start_rank(startup.order)
-            value.shutdown_timeout = startup.shutdown_timeout
-            value.was_running = not value.stopped and (value.running or last is not None or value.onboot)
-            if not guest_needs.node_bound:
+            needs = needs_from_config(guest.vmid, guest.type, conf, storages)
+            is_wanted = partial(is_wanted_running, guest=needs, was_running=was_running, may_be_held=guest.vmid in held)
+            value.stopped |= not (value.running or is_wanted(StartPolicy.UNLESS_STOPPED))
+            value.was_running = not value.stopped and is_wanted(StartPolicy.WAS_RUNNING)
+            value.onboot, value.datasets = needs.onboot, tuple(disk.dataset for disk in needs.disks)
+            value.startup_rank, value.shutdown_timeout = start_rank(needs.startup.order), needs.startup.shutdown_timeout
+            if not needs.node_bound:
                 movable.add(guest.vmid)
             value.half_snapshots = tuple(snapshot.name for snapshot in conf.snapshots if snapshot.snapstate)
             value.storage, value.unsaved = disk_storage(conf, storages), excluded_disks(guest.type, conf)

@@ -15,6 +15,7 @@ from pvefleet.core.errors import UsageError
 from pvefleet.features.runbooks import grammar
 from pvefleet.features.runbooks.conditions import CONDITION_NAMES
 from pvefleet.features.runbooks.filled import Check
+from pvefleet.features.runbooks.rescue_values import RescueValue
 from pvefleet.features.runbooks.runbook import RunbookError
 from pvefleet.features.runbooks.values import GuestValue, JobValue, NodeValue
 from tests.support.runbooks import FRONT_MATTER, fill_test_runbook, parse_test_runbook
@@ -50,6 +51,7 @@ def test_manual_documents_every_runbook_condition_and_template_value() -> None:
         for name in (*(field.name for field in fields(kind)), *vars(kind))
         if not name.startswith("_")
     }
+    values |= vars(RescueValue(NodeValue("pve01", "pve01"))).keys()
 
     assert (values | set(CONDITION_NAMES)) - named == {"pve", "login"}
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
-from pvefleet.core.errors import Refused
+from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine.journal_copies import KnownRuns
 from pvefleet.facts.agent.black_box import LastGuest, LastSeen
 from pvefleet.features.failover.salvage import Salvage
+from pvefleet.features.guests import owed_program
 from pvefleet.features.node_power import power_on_checks
 from pvefleet.features.runbooks.filled import FilledStep
 from pvefleet.features.runbooks.list_show_print_command import show_runbook
@@ -105,9 +108,9 @@ def test_status_and_power_on_warn_if_powering_on_a_node_would_overwrite_unreplic
     )
 
 
-def record_in_black_box(world: World, *guests: LastGuest) -> None:
+def record_in_black_box(world: World, *guests: LastGuest, age: int = 700) -> None:
     world["pve01"].overrides["agent"] = (0, f"0.2.0 {int(NOW)}\n", "")
-    world["pve01"].overrides["last-seen"] = (0, LastSeen("pve02", NOW - 700, "", guests).line, "")
+    world["pve01"].overrides["last-seen"] = (0, LastSeen("pve02", NOW - age, "", guests).line, "")
 
 
 def test_status_uses_the_black_box_to_identify_a_recovered_guest_if_the_job_state_is_unreadable() -> None:
@@ -165,6 +168,43 @@ def test_the_native_commands_of_lost_node_start_what_the_failover_starts() -> No
     assert [str(line) for line in move.native if " start " in str(line)] == ["pve03# qm start 200"]
 
 
+def native_starts(world: World, *settings: str) -> list[str]:
+    return [str(line) for step in steps(world, *settings) for line in step.native if " qm start " in f" {line.line}"]
+
+
+@pytest.mark.parametrize("start", ["unless-stopped", "onboot", "all"])
+def test_lost_node_does_not_start_a_guest_whose_rollback_was_interrupted(start: str) -> None:
+    world = make_failover_world()
+    for vmid, option in ((200, "onboot: 1\n"), (201, "onboot: 1\nlock: rollback\n")):
+        world.guest(vmid, {"pve03": 60}, option)
+
+    assert native_starts(world, f"start={start}") == ["pve03# qm start 200"]
+
+
+def test_lost_node_starts_a_guest_that_only_an_outdated_black_box_shows_as_stopped() -> None:
+    world = make_failover_world()
+    world.guest(200, {"pve03": 60})
+    record_in_black_box(world, LastGuest(200, "", "stopped", ()), age=86400)
+
+    assert native_starts(world) == ["pve03# qm start 200"]
+
+
+@pytest.mark.parametrize(("start", "is_moved"), [("unless-stopped", False), ("none", True)])
+def test_lost_node_needs_memory_only_for_the_guests_that_it_starts(start: str, *, is_moved: bool) -> None:
+    world = make_failover_world()
+    world.guest(200, {"pve03": 60}, "memory: 4000000\n")
+
+    assert (
+        any(argv[0] == "guest.failover" for step in steps(world, f"start={start}") for argv in step.pvefleet)
+        is is_moved
+    )
+
+
+def test_lost_node_refuses_an_unknown_start_policy_before_any_step() -> None:
+    with pytest.raises(UsageError, match="invalid start policy 'running'"):
+        steps(make_failover_world(), "start=running")
+
+
 def test_lost_node_runbook_verifies_after_the_failback_that_each_guest_config_is_back_on_the_node() -> None:
     world = make_failover_world()
     world.guest(200, {"pve03": 60})
@@ -213,3 +253,14 @@ def test_lost_node_runbook_fails_back_a_guest_on_shared_storage_that_was_already
     (failback,) = (action for action in actions(world) if action.startswith("guest.failback"))
 
     assert "103" in failback.rpartition(" ")[2].split(",")
+
+
+def test_lost_node_salvages_the_old_volumes_of_a_restored_guest_before_its_failback() -> None:
+    world = make_plain_world()
+    world.kill("pve02")
+    record_failover(world)
+    record = json.loads(world.shared.files[owed_program.RECORD])
+    record["guests"]["103"]["volumes"] = ["local-lvm:vm-103-disk-0"]
+    world.shared.files[owed_program.RECORD] = json.dumps(record)
+
+    assert [action.split()[0] for action in actions(world)][-3:] == ["repair", "guest.salvage", "guest.failback"]
