@@ -149,10 +149,10 @@ def test_each_ceph_runbook_condition_fails_when_the_matching_daemons_are_stopped
     lab = shared_lab(tmp_path_factory)
     node = NodeValue("pve01", "pve01", osds=(0,), monitors=("pve01",))
     conditions = Conditions(str)
-    monitor, osds = conditions.ceph_without(node).conditions
+    monitor, osds = conditions.ceph_without(node)
     named = {"monitor_can_stop": monitor, "osds_can_stop": osds}
     for name in ("quorum", "active", "clean", "osds_up"):
-        (named[name],) = getattr(conditions, f"ceph_{name}")(node).conditions
+        (named[name],) = getattr(conditions, f"ceph_{name}")(node)
 
     def unmet(*names: str) -> set[str]:
         """Return the conditions that fail. The tool's test and the printed check must agree."""

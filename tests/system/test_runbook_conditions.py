@@ -31,7 +31,7 @@ class Observer:
     seen: set[tuple[str, bool]] = field(default_factory=set)
 
     def expect(self, is_met: bool, name: str, *arguments: object) -> None:
-        conditions = getattr(Conditions(str), name)(*arguments).conditions
+        conditions = tuple(getattr(Conditions(str), name)(*arguments))
         statuses = [
             self.lab.exec(condition.test.node, ["sh", "-c", condition.test.line], timeout=60)[0]
             for condition in conditions

@@ -1,19 +1,25 @@
-"""The conditions that a runbook can use. Each has a shell test for a run, and the same as checks for a printout."""
+"""The conditions that a runbook can use. Each has checks for a printout, and a question or a shell test for a run."""
 
 from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
+from typing import TypeVar
 
 from pvefleet.core.findings.quorum import STARTALL_WORKER
 from pvefleet.core.formatting import listed
+from pvefleet.facts.host.services import UNITS
 from pvefleet.facts.storage.separate_storages import STATUS_COMMAND
 from pvefleet.features.runbooks.checks import shell_test
 from pvefleet.features.runbooks.filled import Check, Condition, NativeCommand
 from pvefleet.features.runbooks.values import GuestValue, JobValue, NodeValue, VolumeValue
 from pvefleet.model.ceph.health import HEALTHY_PG_STATES
+
+_Value = TypeVar("_Value", NodeValue, GuestValue, JobValue, VolumeValue)
+_Nodes = NodeValue | Iterable[NodeValue]
+_Guests = GuestValue | Iterable[GuestValue]
 
 _QUORATE = "corosync-quorumtool -s | grep -q '^Quorate: *Yes'"
 _NOT_QUORATE = _QUORATE.replace("Yes", "No")
@@ -55,6 +61,11 @@ class ConditionSet:
 
     conditions: tuple[Condition, ...]
 
+    @classmethod
+    def returned_by(cls, function: Callable[..., Iterable[Condition]]) -> Callable[..., ConditionSet]:
+        """Return a method of :class:`Conditions` as templates call it."""
+        return lambda *arguments, **options: cls(tuple(function(*arguments, **options)))
+
 
 @dataclass(frozen=True, slots=True)
 class Conditions:
@@ -62,153 +73,137 @@ class Conditions:
 
     say: Callable[[str], str]
 
-    def quorum(self, nodes: NodeValue | Iterable[NodeValue]) -> ConditionSet:
+    def quorum(self, nodes: _Nodes) -> Iterator[Condition]:
         """Require that each node is quorate and that its /etc/pve is writable."""
-        nodes, writable = list(_as_nodes(nodes)), Check("timeout 5 ls -l /etc/pve/local", (("lrwxr-xr-x",),))
-        if any(node.standalone for node in nodes):
-            return self._for_each_node(nodes, _("/etc/pve is writable on {node}"), _WRITABLE, writable)
-        checks = Check(_STATUS, (("Quorate: Yes",),)), writable
-        return self._for_each_node(nodes, _("{node} has quorum"), f"{_QUORATE} && {_WRITABLE}", *checks)
+        quorate, writable = (
+            Check(_STATUS, (("Quorate: Yes",),)),
+            Check("timeout 5 ls -l /etc/pve/local", (("lrwxr-xr-x",),)),
+        )
+        for node in _each(nodes):
+            if node.standalone:
+                yield self._on(node, _("/etc/pve is writable on {node}"), writable, test=_WRITABLE)
+            else:
+                yield self._on(node, _("{node} has quorum"), quorate, writable, test=f"{_QUORATE} && {_WRITABLE}")
 
-    def no_quorum(self, nodes: NodeValue | Iterable[NodeValue]) -> ConditionSet:
+    def no_quorum(self, nodes: _Nodes) -> Iterator[Condition]:
         """Require that corosync on each node reports no quorum."""
-        return self._for_each_node(nodes, _("{node} has no quorum"), _NOT_QUORATE, Check(_STATUS, (("Quorate: No",),)))
+        for node in _each(nodes):
+            yield self._on(node, _("{node} has no quorum"), Check(_STATUS, (("Quorate: No",),)), test=_NOT_QUORATE)
 
-    def active(self, nodes: NodeValue | Iterable[NodeValue], unit: str) -> ConditionSet:
-        """Require that the systemd *unit* is active on each node."""
-        test = f"systemctl -q is-active {shlex.quote(unit)}"
-        return self._for_each_node(
-            nodes, _("{unit} is running on {node}"), test, _unit_check(unit, "active"), unit=unit
-        )
+    def active(self, nodes: _Nodes, unit: str) -> Iterator[Condition]:
+        """Require that the systemd *unit* is running on each node."""
+        words, test = _("{unit} is running on {node}"), f"systemctl -q is-active {shlex.quote(unit)}"
+        question = ("active", unit) if unit in UNITS else ()
+        for node in _each(nodes):
+            yield self._on(node, words, _unit_check(unit, "active"), test=test, ask=question, unit=unit)
 
-    def inactive(self, nodes: NodeValue | Iterable[NodeValue], unit: str) -> ConditionSet:
-        """Require that the systemd *unit* is not active on any of the nodes."""
-        test = f"! systemctl -q is-active {shlex.quote(unit)}"
-        return self._for_each_node(
-            nodes, _("{unit} is not running on {node}"), test, _unit_check(unit, "inactive", "failed"), unit=unit
-        )
+    def inactive(self, nodes: _Nodes, unit: str) -> Iterator[Condition]:
+        """Require that the systemd *unit* is not running on any of the nodes, nor queued for a start."""
+        words, stopped = _("{unit} is not running on {node}"), _unit_check(unit, "inactive", "failed")
+        for node in _each(nodes):
+            if unit in UNITS:
+                not_queued = Check(f"systemctl show -p Job --value {unit}", is_silent=True)
+                yield self._on(node, words, stopped, not_queued, ask=("inactive", unit), unit=unit)
+            else:
+                yield self._on(node, words, stopped, test=f"! systemctl -q is-active {shlex.quote(unit)}", unit=unit)
 
-    def linked(self, nodes: NodeValue | Iterable[NodeValue]) -> ConditionSet:
+    def linked(self, nodes: _Nodes) -> Iterator[Condition]:
         """Require that all corosync links of each node are connected. A standalone host has no links."""
-        nodes = list(_as_nodes(nodes))
-        if any(node.standalone for node in nodes):
-            return self.quorum(nodes)
-        test = "corosync-cfgtool -s | grep -q connected && ! corosync-cfgtool -s | grep -q disconnected"
-        return self._for_each_node(nodes, _("all corosync links of {node} are connected"), test, _LINKS)
+        for node in _each(nodes):
+            if node.standalone:
+                yield from self.quorum(node)
+            else:
+                yield self._on(node, _("all corosync links of {node} are connected"), _LINKS)
 
-    def member(self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None = None) -> ConditionSet:
+    def member(self, nodes: _Nodes, by: NodeValue | None = None) -> Iterator[Condition]:
         """Require that each node is in the corosync membership of *by*, which defaults to the node's peer."""
-        nodes = list(_as_nodes(nodes))
-        if any(node.standalone for node in nodes):
-            return self.quorum(nodes)
-        return self._membership(nodes, by, _("{node} is in the corosync membership of {by}"), is_member=True)
+        words = _("{node} is in the corosync membership of {by}")
+        for node in _each(nodes):
+            if node.standalone:
+                yield from self.quorum(node)
+            else:
+                viewer, check = by or node.peer, Check(_MEMBERS, ((node.pve,),))
+                yield self._on(viewer, words, check, test=_membership_test(node), node=node, by=viewer)
 
-    def gone(self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None = None) -> ConditionSet:
+    def gone(self, nodes: _Nodes, by: NodeValue | None = None) -> Iterator[Condition]:
         """Require that *by*, by default the node's peer, lists its members and that the node is not among them."""
-        return self._membership(nodes, by, _("{node} is not in the corosync membership of {by}"), is_member=False)
+        words = _("{node} is not in the corosync membership of {by}")
+        for node in _each(nodes):
+            viewer = by or node.peer
+            test = f"{_membership_test(viewer)} && ! {_membership_test(node)}"
+            yield self._on(
+                viewer, words, Check(_MEMBERS, ((viewer.pve,),), (node.pve,)), test=test, node=node, by=viewer
+            )
 
-    def runs(self, guests: GuestValue | Iterable[GuestValue], on: NodeValue | None = None) -> ConditionSet:
+    def runs(self, guests: _Guests, on: NodeValue | None = None) -> Iterator[Condition]:
         """Require that each guest is running on the node *on*, which defaults to the guest's own node."""
         guests_by_node: dict[NodeValue, list[GuestValue]] = {}
-        for guest in _as_guests(guests):
+        for guest in _each(guests):
             guests_by_node.setdefault(on or guest.node, []).append(guest)
-        template = self.say(_("these guests are running on {node}: {guests}"))
-        return ConditionSet(
-            tuple(
-                Condition(
-                    template.format(node=node, guests=listed(node_guests)),
-                    _command_on(node, " && ".join(_running_tests(node_guests))),
-                    tuple(_running_checks(node_guests)),
-                )
-                for node, node_guests in guests_by_node.items()
-            )
-        )
+        words = _("these guests are running on {node}: {guests}")
+        for node, own in guests_by_node.items():
+            yield self._on(node, words, *_running_checks(own), ask=("runs", *map(str, own)), guests=listed(own))
 
-    def located(self, guests: GuestValue | Iterable[GuestValue], on: NodeValue) -> ConditionSet:
+    def located(self, guests: _Guests, on: NodeValue) -> Iterator[Condition]:
         """Require that the node *on* owns the configuration of each guest."""
-        template = self.say(_("guest {guest} is on {node}"))
-        return ConditionSet(
-            tuple(
-                Condition(
-                    template.format(guest=guest, node=on),
-                    _command_on(on, f"test -e /etc/pve/local/{shlex.quote(guest.file)}"),
-                    (Check(f"ls /etc/pve/local/{shlex.quote(guest.file)}"),),
-                )
-                for guest in _as_guests(guests)
-            )
-        )
+        for guest in _each(guests):
+            check = Check(f"ls /etc/pve/local/{shlex.quote(guest.file)}")
+            yield self._on(on, _("guest {guest} is on {node}"), check, ask=("located", guest.id), guest=guest)
 
-    def any_located(self, guests: GuestValue | Iterable[GuestValue], on: NodeValue) -> ConditionSet:
+    def any_located(self, guests: _Guests, on: NodeValue) -> Iterator[Condition]:
         """Require that the node *on* owns the configuration of at least one guest, according to its peer."""
-        guests = _as_guests(guests)
+        guests, words = _each(guests), _("one of these guests is on {node}: {guests}")
         check = Check(_list_configs(on), (tuple(f"{guest.id}.conf" for guest in guests),))
-        words = self.say(_("one of these guests is on {node}: {guests}")).format(node=on, guests=listed(guests))
         test = f"{check.command} >/dev/null || exit 125; {shell_test(check)}" if guests else "false"
-        return ConditionSet((Condition(words, _command_on(on.peer, test), (check,)),))
+        yield self._on(on.peer, words, check, test=test, node=on, guests=listed(guests))
 
-    def moved_off(self, guests: GuestValue | Iterable[GuestValue], node: NodeValue) -> ConditionSet:
+    def moved_off(self, guests: _Guests, node: NodeValue) -> Iterator[Condition]:
         """Require that *node* owns the configuration of none of the guests, according to its peer."""
-        guests = _as_guests(guests)
-        files = tuple(f"{guest.id}.conf" for guest in guests)
-        check = Check(_list_configs(node), lacks=files)
-        words = self.say(_("these guests have left {node}: {guests}")).format(node=node, guests=listed(guests))
-        return ConditionSet((_checked(words, node.peer, check),) if guests else ())
+        if guests := _each(guests):
+            check = Check(_list_configs(node), lacks=tuple(f"{guest.id}.conf" for guest in guests))
+            words = _("these guests have left {node}: {guests}")
+            yield self._on(node.peer, words, check, node=node, guests=listed(guests))
 
-    def replication_disabled(self, jobs: JobValue | Iterable[JobValue], by: NodeValue) -> ConditionSet:
+    def replication_disabled(self, jobs: JobValue | Iterable[JobValue], by: NodeValue) -> Iterator[Condition]:
         """Require that *by* lists none of the replication jobs as enabled."""
-        ids = [job.id for job in ([jobs] if isinstance(jobs, JobValue) else jobs)]
-        check = Check("pvesr list", (("JobID",),), tuple(f"{job} … yes" for job in ids))
-        words = self.say(_("these replication jobs are disabled: {jobs}")).format(jobs=listed(ids))
-        return ConditionSet((_checked(words, by, check),) if ids else ())
+        if ids := [job.id for job in _each(jobs)]:
+            check = Check("pvesr list", (("JobID",),), tuple(f"{job} … yes" for job in ids))
+            yield self._on(by, _("these replication jobs are disabled: {jobs}"), check, jobs=listed(ids))
 
-    def failback_disabled(self, guests: GuestValue | Iterable[GuestValue], by: NodeValue) -> ConditionSet:
+    def failback_disabled(self, guests: _Guests, by: NodeValue) -> Iterator[Condition]:
         """Require that HA failback is off for each guest, or for its HA group, in the configuration on *by*."""
-        conditions = []
-        for guest in _as_guests(guests):
-            if guest.ha_group:
-                words = self.say(_("HA failback is off for group {group}")).format(group=guest.ha_group)
-                check = Check(_ha_section("groups", f"group: {guest.ha_group}"), (("nofailback 1",),))
-            else:
-                words = self.say(_("HA failback is off for guest {guest}")).format(guest=guest)
+        groups = set()
+        for guest in _each(guests):
+            if not guest.ha_group:
                 check = Check(_ha_section("resources", guest.sid.replace(":", ": ")), (("failback 0",),))
-            conditions.append(_checked(words, by, check))
-        return ConditionSet(tuple(dict.fromkeys(conditions)))
+                yield self._on(by, _("HA failback is off for guest {guest}"), check, guest=guest)
+            elif guest.ha_group not in groups:
+                groups.add(guest.ha_group)
+                check = Check(_ha_section("groups", f"group: {guest.ha_group}"), (("nofailback 1",),))
+                yield self._on(by, _("HA failback is off for group {group}"), check, group=guest.ha_group)
 
-    def no_volumes(self, guests: GuestValue | Iterable[GuestValue], on: NodeValue) -> ConditionSet:
+    def no_volumes(self, guests: _Guests, on: NodeValue) -> Iterator[Condition]:
         """Require that the node *on* lists the parent datasets of the guests' ZFS volumes, but none of the volumes."""
-        guests = [guest for guest in _as_guests(guests) if guest.datasets]
-        parents = dict.fromkeys((parent,) for guest in guests for parent in guest.parents)
-        volumes = tuple(dataset for guest in guests for dataset in guest.datasets)
-        check = Check(_DATASETS, tuple(parents), volumes)
-        template = self.say(_("replication cannot overwrite a volume of these guests on {node}: {guests}"))
-        words = template.format(node=on, guests=listed(guests))
-        return ConditionSet((_checked(words, on, check),) if guests else ())
+        if guests := [guest for guest in _each(guests) if guest.datasets]:
+            parents = dict.fromkeys((parent,) for guest in guests for parent in guest.parents)
+            volumes = tuple(dataset for guest in guests for dataset in guest.datasets)
+            words = _("replication cannot overwrite a volume of these guests on {node}: {guests}")
+            yield self._on(on, words, Check(_DATASETS, tuple(parents), volumes), guests=listed(guests))
 
-    def renamed(self, volumes: VolumeValue | Iterable[VolumeValue]) -> ConditionSet:
+    def renamed(self, volumes: VolumeValue | Iterable[VolumeValue]) -> Iterator[Condition]:
         """Require that the node of each ZFS volume has that volume under a name with a prefix, such as ``old-``."""
-        template = self.say(_("{node} has a renamed {volume}"))
-        return ConditionSet(
-            tuple(
-                _checked(
-                    template.format(node=volume.node, volume=volume.name),
-                    volume.node,
-                    Check(_DATASETS, ((f"{volume.parent}/…-{volume.name}",),)),
-                )
-                for volume in ([volumes] if isinstance(volumes, VolumeValue) else volumes)
-            )
-        )
+        for volume in _each(volumes):
+            check = Check(_DATASETS, ((f"{volume.parent}/…-{volume.name}",),))
+            yield self._on(volume.node, _("{node} has a renamed {volume}"), check, volume=volume.name)
 
-    def stopped_without_onboot(self, guests: GuestValue | Iterable[GuestValue]) -> ConditionSet:
+    def stopped_without_onboot(self, guests: _Guests) -> Iterator[Condition]:
         """Require that each guest is stopped, and does not start when its node boots."""
-        conditions = []
-        for guest in _as_guests(guests):
-            words = self.say(_("guest {guest} is stopped on {node}, without `onboot`"))
+        for guest in _each(guests):
             command = f"{guest.cli} status {guest.id} && {guest.cli} config {guest.id}"
             check = Check(command, (("status: stopped",),), ("onboot: 1",))
-            conditions.append(_checked(words.format(guest=guest, node=guest.node), guest.node, check))
-        return ConditionSet(tuple(conditions))
+            yield self._on(guest.node, _("guest {guest} is stopped on {node}, without `onboot`"), check, guest=guest)
 
-    def no_outdated_start(self, node: NodeValue) -> ConditionSet:
+    def no_outdated_start(self, node: NodeValue) -> Iterator[Condition]:
         """Require that no ``startall`` task on *node* waits to start a guest that the cluster has on another node."""
         own = "|".join(re.escape(guest.id) for guest in node.guests)
         onboot = "timeout 5 find /etc/pve/local/ -name '*.conf' -exec sed -sn '/^onboot: 1/F' {} +"
@@ -219,127 +214,90 @@ class Conditions:
         note = self.say(_("lists no guest that was recovered on another node or site (known on {node}: {guests})"))
         command = f"pgrep -f {STARTALL_WORKER} && grep -l '^onboot: 1' /etc/pve/local/*/*.conf"
         check = Check(command, note=note.format(node=node, guests=listed(node.guests) or "-"))
-        return self._for_each_node(node, words, test, check, command=f"pkill -f {STARTALL_WORKER}")
+        yield self._on(node, words, check, test=test, command=f"pkill -f {STARTALL_WORKER}")
 
-    def quorum_without(self, node: NodeValue) -> ConditionSet:
+    def quorum_without(self, node: NodeValue) -> Iterator[Condition]:
         """Require that the other nodes keep quorum without *node*. A QDevice counts only with its current votes."""
         count = "/^Total votes:/ {total = $3} /^Quorum:/ {needed = $2} END {exit !(needed && total - lost >= needed)}"
         test = f"corosync-quorumtool -s | awk -v lost={node.votes} '{count}'"
-        template = self.say(_("{peer} keeps quorum without {node}"))
+        words = _("{peer} keeps quorum without {node}")
         note = self.say(_("`Total votes` must exceed `Quorum` by at least {votes}")).format(votes=node.votes)
-        return ConditionSet(
-            tuple(
-                Condition(template.format(peer=peer, node=node), _command_on(peer, test), (Check(_STATUS, note=note),))
-                for peer in node.others or [node]
-            )
-        )
+        for peer in node.others or [node]:
+            yield self._on(peer, words, Check(_STATUS, note=note), test=test, peer=peer, node=node)
 
-    def no_boot_fault(self, node: NodeValue) -> ConditionSet:
+    def no_boot_fault(self, node: NodeValue) -> Iterator[Condition]:
         """Require that *node* has none of the faults of its next boot that a short native command shows."""
         note = self.say(_("the newest `vmlinuz` has an `initrd.img` of the same version that is not empty"))
         initrd = Check("ls -lv /boot", note=note)
-        checks = (
-            (_("the boot menu of {node} is usable"), _ESPS),
-            (_("all required devices in /etc/fstab of {node} exist"), _FSTAB),
-            (_("{node} keeps its host name"), Check("cat /etc/hostname", ((node.pve,),))),
-            (_("the host name of {node} resolves to its own address"), _OWN_ADDRESS),
-            (_("{node} has no pending network change"), _PENDING_NETWORK),
-        )
-        conditions = self._for_each_node(
-            node, _("the newest kernel of {node} is complete"), _NEWEST_INITRD, initrd
-        ).conditions
-        for message, check in checks:
-            conditions += self._for_each_node(node, message, shell_test(check), check).conditions
-        return ConditionSet(conditions)
+        yield self._on(node, _("the newest kernel of {node} is complete"), initrd, test=_NEWEST_INITRD)
+        yield self._on(node, _("the boot menu of {node} is usable"), _ESPS)
+        yield self._on(node, _("all required devices in /etc/fstab of {node} exist"), _FSTAB)
+        yield self._on(node, _("{node} keeps its host name"), Check("cat /etc/hostname", ((node.pve,),)))
+        yield self._on(node, _("the host name of {node} resolves to its own address"), _OWN_ADDRESS)
+        yield self._on(node, _("{node} has no pending network change"), _PENDING_NETWORK)
 
-    def ceph_without(self, node: NodeValue) -> ConditionSet:
+    def ceph_without(self, node: NodeValue) -> Iterator[Condition]:
         """Require that Ceph allows the OSDs and the monitor of *node* to stop. These are separate conditions.
 
         A run looks for the node's daemons when it tests. A printout first confirms that a node still has none.
         """
         if node.monitors:
-            ask = f"timeout 20 ceph mon ok-to-stop {shlex.join(node.monitors)}"
-            words, check = (
-                _("Ceph confirms that the monitor of {node} can stop"),
-                Check(ask, (("quorum … preserved",),)),
-            )
+            words = _("Ceph confirms that the monitor of {node} can stop")
+            check = Check(f"timeout 20 ceph mon ok-to-stop {shlex.join(node.monitors)}", (("quorum … preserved",),))
         else:
             words, check = _("{node} has no Ceph monitor that must keep running"), _no_ceph_file("store.db")
-        monitors = self._for_each_node(node, words, _MONITORS_CAN_STOP, check)
+        yield self._on(node, words, check, test=_MONITORS_CAN_STOP)
         if node.osds:
             words, check = _("Ceph confirms that the OSDs of {node} can stop"), _OSDS_CAN_STOP_CHECK
         else:
             words, check = _("{node} has no Ceph OSD that must keep running"), _no_ceph_file("whoami")
-        return ConditionSet(monitors.conditions + self._for_each_node(node, words, _OSDS_CAN_STOP, check).conditions)
+        yield self._on(node, words, check, test=_OSDS_CAN_STOP)
 
-    def ceph_quorum(self, node: NodeValue) -> ConditionSet:
-        """Require that the Ceph monitors answer *node*, which they do only with quorum."""
+    def ceph_quorum(self, node: _Nodes) -> Iterator[Condition]:
+        """Require that the Ceph monitors answer each node, which they do only with quorum."""
         check = Check("timeout 20 ceph mon stat", (("leader … quorum",),))
         test = f"{check.command} | grep -q 'leader.*quorum'"
-        return self._for_each_node(node, _("the Ceph monitors have quorum"), test, check)
+        return (self._on(host, _("the Ceph monitors have quorum"), check, test=test) for host in _each(node))
 
-    def ceph_active(self, node: NodeValue) -> ConditionSet:
+    def ceph_active(self, node: _Nodes) -> Iterator[Condition]:
         """Require that all placement groups serve all of their data, even if with too few replicas."""
         check = Check("timeout 20 ceph pg stat", (("active",),), _INACTIVE_PGS)
         test = _ceph_test(check, f"grep -w active | grep -qvwE {shlex.quote('|'.join(_INACTIVE_PGS))}")
-        return self._for_each_node(node, _("all Ceph placement groups are active"), test, check)
+        return (self._on(host, _("all Ceph placement groups are active"), check, test=test) for host in _each(node))
 
-    def ceph_clean(self, node: NodeValue) -> ConditionSet:
+    def ceph_clean(self, node: _Nodes) -> Iterator[Condition]:
         """Require that all placement groups are active and clean. Only a manager answers, so no state is stale."""
         note = _("shows no state but `active+clean`, optionally with `+scrubbing`, `+deep`, `+snaptrim` or `+remapped`")
         check = Check("timeout 20 ceph pg stat", note=self.say(note))
         test = _ceph_test(check, f"grep -qE '^[0-9]+ pgs: ({_CLEAN_PGS}, )*{_CLEAN_PGS};'")
-        return self._for_each_node(node, _("all Ceph placement groups are active+clean"), test, check)
+        for host in _each(node):
+            yield self._on(host, _("all Ceph placement groups are active+clean"), check, test=test)
 
-    def ceph_osds_up(self, node: NodeValue) -> ConditionSet:
+    def ceph_osds_up(self, node: _Nodes) -> Iterator[Condition]:
         """Require that all OSDs are up. An OSD that is down and out fails no health check, but counts here."""
         check = Check("timeout 20 ceph osd tree down", (("STATUS",),), ("down",))
         test = _ceph_test(check, "grep -cw down | grep -qx 0")
-        return self._for_each_node(node, _("all Ceph OSDs are up"), test, check)
+        return (self._on(host, _("all Ceph OSDs are up"), check, test=test) for host in _each(node))
 
-    def storage_active(self, nodes: NodeValue | Iterable[NodeValue], storage: str) -> ConditionSet:
+    def storage_active(self, nodes: _Nodes, storage: str) -> Iterator[Condition]:
         """Require that *storage* is active or disabled on each node."""
+        words, check = _("storage {storage} is active or disabled on {node}"), _storage_check(storage, "active")
         test = f"{_storage_status(storage)} | grep -qE ' (active|disabled) '"
-        check = Check(
-            f"pvesm status --storage {shlex.quote(storage)}", ((f"{storage} … active", f"{storage} … disabled"),)
-        )
-        return self._for_each_node(
-            nodes, _("storage {storage} is active or disabled on {node}"), test, check, storage=storage
-        )
+        return (self._on(node, words, check, test=test, storage=storage) for node in _each(nodes))
 
-    def storage_inactive(self, nodes: NodeValue | Iterable[NodeValue], storage: str) -> ConditionSet:
+    def storage_inactive(self, nodes: _Nodes, storage: str) -> Iterator[Condition]:
         """Require that none of the nodes reports *storage* as active."""
+        words, check = _("storage {storage} is not active on {node}"), _storage_check(storage, "inactive")
         test = f"! {_storage_status(storage)} | grep -q ' active '"
-        check = Check(
-            f"pvesm status --storage {shlex.quote(storage)}", ((f"{storage} … inactive", f"{storage} … disabled"),)
-        )
-        return self._for_each_node(nodes, _("storage {storage} is not active on {node}"), test, check, storage=storage)
+        return (self._on(node, words, check, test=test, storage=storage) for node in _each(nodes))
 
-    def _for_each_node(
-        self, nodes: NodeValue | Iterable[NodeValue], message: str, test: str, *checks: Check, **names: str
-    ) -> ConditionSet:
-        template = self.say(message)
-        return ConditionSet(
-            tuple(
-                Condition(template.format(node=node, **names), _command_on(node, test), checks)
-                for node in _as_nodes(nodes)
-            )
-        )
-
-    def _membership(
-        self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None, message: str, *, is_member: bool
-    ) -> ConditionSet:
-        conditions = []
-        for node in _as_nodes(nodes):
-            viewer = by or node.peer
-            if is_member:
-                line, check = _membership_test(node), Check(_MEMBERS, ((node.pve,),))
-            else:
-                line = f"{_membership_test(viewer)} && ! {_membership_test(node)}"
-                check = Check(_MEMBERS, ((viewer.pve,),), (node.pve,))
-            words = self.say(message).format(node=node, by=viewer)
-            conditions.append(Condition(words, _command_on(viewer, line), (check,)))
-        return ConditionSet(tuple(conditions))
+    def _on(
+        self, host: NodeValue, words: str, *checks: Check, test: str = "", ask: tuple[str, ...] = (), **names: object
+    ) -> Condition:
+        """Return a condition that is tested on *host*. By default, its test passes if all *checks* pass."""
+        compiled = " && ".join(f"({shell_test(check)})" for check in checks) if checks[1:] else shell_test(checks[0])
+        command = NativeCommand(host.name, host.pve, test or compiled)
+        return Condition(self.say(words).format_map({"node": host, **names}), command, checks, ask)
 
 
 def describes_outage(condition: Condition) -> bool:
@@ -356,12 +314,8 @@ def unknown_without_corosync(condition: Condition) -> Condition:
     return replace(condition, test=replace(condition.test, line=f"{answers}; {condition.test.line}"))
 
 
-def _as_guests(guests: GuestValue | Iterable[GuestValue]) -> list[GuestValue]:
-    return [guests] if isinstance(guests, GuestValue) else list(guests)
-
-
-def _checked(words: str, node: NodeValue, check: Check) -> Condition:
-    return Condition(words, _command_on(node, shell_test(check)), (check,))
+def _each(values: _Value | Iterable[_Value]) -> list[_Value]:
+    return list(values) if isinstance(values, Iterable) else [values]
 
 
 def _list_configs(node: NodeValue) -> str:
@@ -371,14 +325,6 @@ def _list_configs(node: NodeValue) -> str:
 def _ha_section(file: str, header: str) -> str:
     """Return the command that prints one section of an HA configuration file."""
     return f"sed -n {shlex.quote(f'/^{header}$/,/^$/p')} /etc/pve/ha/{file}.cfg"
-
-
-def _as_nodes(nodes: NodeValue | Iterable[NodeValue]) -> Iterable[NodeValue]:
-    return [nodes] if isinstance(nodes, NodeValue) else nodes
-
-
-def _command_on(node: NodeValue, line: str) -> NativeCommand:
-    return NativeCommand(node.name, node.pve, line)
 
 
 def _unit_check(unit: str, *states: str) -> Check:
@@ -400,22 +346,18 @@ def _running_checks(guests: Iterable[GuestValue]) -> Iterable[Check]:
             yield Check(f"{program} list", lines)
 
 
+def _storage_check(storage: str, status: str) -> Check:
+    return Check(
+        f"pvesm status --storage {shlex.quote(storage)}", ((f"{storage} … {status}", f"{storage} … disabled"),)
+    )
+
+
 def _storage_status(storage: str) -> str:
     return f"{STATUS_COMMAND} | awk -v name={shlex.quote(storage)} '$1 == name'"
 
 
 def _membership_test(node: NodeValue) -> str:
     return f"{_MEMBERS} | grep -qE {shlex.quote(f' {node.pve}( |$)')}"
-
-
-def _running_tests(guests: Iterable[GuestValue]) -> Iterable[str]:
-    """Yield one test for all VMs and one for all containers, because each qm or pct call takes almost a second."""
-    for program in ("qm", "pct"):
-        vmids = [re.escape(guest.id) for guest in guests if guest.cli == program]
-        if len(vmids) == 1:
-            yield f"{program} status {vmids[0]} | grep -q running"
-        elif vmids:
-            yield f"{program} list | grep -cE '^ *({'|'.join(vmids)}) (.* )?running ' | grep -qx {len(vmids)}"
 
 
 CONDITION_NAMES = tuple(name for name in vars(Conditions) if not name.startswith("_") and name != "say")

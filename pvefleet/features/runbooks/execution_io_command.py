@@ -26,13 +26,18 @@ from pvefleet.engine.logbook import Logbook
 from pvefleet.engine.reports.runs import CLOSED, RunEvent, RunState
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.state_machine import Phase
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.host.services import UNIT_STATES
+from pvefleet.facts.observation import Unread
 from pvefleet.features.runbooks import run_view
 from pvefleet.features.runbooks.execution import StepOutcome, UnmetCondition
 from pvefleet.features.runbooks.filled import Condition, FilledRunbook, FilledStep, split_cluster_option
 from pvefleet.features.runbooks.plain_text import strip_markup
 from pvefleet.features.runbooks.protection import protects_data
+from pvefleet.features.runbooks.questions import is_met
 from pvefleet.features.runbooks.run_report import runs_of_commands
 from pvefleet.features.runbooks.view import command_line
+from pvefleet.model.cluster import Cluster
 
 _TEST_SECONDS = 30.0
 _STORAGE_TEST_SECONDS = 180.0
@@ -46,19 +51,15 @@ _NOT_STARTED_CODES = (ExitCode.USAGE, ExitCode.REFUSED, ExitCode.NO_NODE_READ)
 
 
 def first_unmet_condition(
-    context: RunContext, conditions: Sequence[Condition], responded: set[str] | None = None
+    fleet: Fleet, context: RunContext, conditions: Sequence[Condition], responded: set[str] | None = None
 ) -> UnmetCondition | None:
     """Test the conditions once, on all of their nodes in parallel. Add the nodes that respond to *responded*."""
+    cluster = _poll(fleet, context, {condition.test.node for condition in conditions if condition.question})
 
     def test(node: Node) -> UnmetCondition | None:
-        for condition in (condition for condition in conditions if condition.test.node == node.name):
-            result = run_command_line(node, SET_ENVIRONMENT + condition.test.line, timeout=_timeout(condition))
-            if result.exit >= _TIMEOUT_STATUS:
-                reason = failure_reason.last_message(result.error_text.splitlines()) or f"exit status {result.exit}"
-                return UnmetCondition(strip_markup(condition.words), reason)
-            if result.exit:
-                return UnmetCondition(strip_markup(condition.words))
-        return None
+        own = (condition for condition in conditions if condition.test.node == node.name)
+        results = (_ask_model(cluster, each) if each.question else _run_test(node, each) for each in own)
+        return next(filter(None, results), None)
 
     nodes = [context.nodes[name] for name in dict.fromkeys(condition.test.node for condition in conditions)]
     failures = []
@@ -73,6 +74,30 @@ def first_unmet_condition(
             if responded is not None:
                 responded.add(outcome.node)
     return min(failures, key=lambda unmet: bool(unmet.test_error), default=None)
+
+
+def _poll(fleet: Fleet, context: RunContext, names: set[str]) -> Cluster:
+    """Poll only the nodes *names*. A dead node would delay every test."""
+    entries = tuple(entry for entry in fleet.entries if entry.name in names)
+    subset = replace(fleet, entries=entries, nodes=tuple(context.nodes[entry.name] for entry in entries))
+    return subset.facts(UNIT_STATES, GUESTS) if entries else Cluster(fleet.cluster, "", ())
+
+
+def _ask_model(cluster: Cluster, condition: Condition) -> UnmetCondition | None:
+    if error := cluster.node(condition.test.node).error:
+        raise error
+    try:
+        return None if is_met(condition, cluster) else UnmetCondition(strip_markup(condition.words))
+    except Unread as unread:
+        return UnmetCondition(strip_markup(condition.words), unread.message)
+
+
+def _run_test(node: Node, condition: Condition) -> UnmetCondition | None:
+    result = run_command_line(node, SET_ENVIRONMENT + condition.test.line, timeout=_timeout(condition))
+    if result.exit >= _TIMEOUT_STATUS:
+        reason = failure_reason.last_message(result.error_text.splitlines()) or f"exit status {result.exit}"
+        return UnmetCondition(strip_markup(condition.words), reason)
+    return UnmetCondition(strip_markup(condition.words)) if result.exit else None
 
 
 def _timeout(condition: Condition) -> float:
@@ -152,8 +177,8 @@ class ClusterIO:
     ) -> UnmetCondition | None:
         """Wait up to *seconds* for the conditions. Return None once all are met, or else the first unmet condition."""
         time, last_reason, responded = self.fleet.environment, "", set[str]()
-        end = time.monotonic() + seconds
-        while (unmet := first_unmet_condition(self.logbook.context, conditions, responded)) and time.monotonic() < end:
+        context, end = self.logbook.context, time.monotonic() + seconds
+        while (unmet := first_unmet_condition(self.fleet, context, conditions, responded)) and time.monotonic() < end:
             if last_reason != (last_reason := unmet.reason if unmet.test_error else f"until {unmet.description}"):
                 self.print_event("waiting", step, why=last_reason, left=end - time.monotonic())
             time.pause(max(_MIN_POLL_INTERVAL, self.fleet.policy.poll_seconds))

@@ -60,11 +60,13 @@ class Condition:
         words: a clause that describes the condition.
         test: a read-only command that exits with 0 if the condition is met.
         checks: how a person tests the condition on the same node. If there are none, the person types *test*.
+        question: a name and its subjects, which a run puts to the model instead of running *test*; empty for none.
     """
 
     words: str
     test: NativeCommand
     checks: tuple[Check, ...] = ()
+    question: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ from pvefleet.features.runbooks.conditions import CONDITION_NAMES, Conditions, C
 from pvefleet.features.runbooks.filled import PROGRAMS, Condition, FilledRunbook, FilledStep, NativeCommand
 from pvefleet.features.runbooks.parameters import ResolvedParameters
 from pvefleet.features.runbooks.premise import ENDS, NONE, with_default_premise
+from pvefleet.features.runbooks.questions import for_step_selection
 from pvefleet.features.runbooks.rescue_values import RescueValue
 from pvefleet.features.runbooks.runbook import Piece, Runbook, RunbookError, WrittenStep
 from pvefleet.features.runbooks.templates import Templates
@@ -31,7 +32,7 @@ _EACH = re.compile(r"([a-z_]+) in (.+)")
 def templates_for(runbook: Runbook, values: Mapping[str, Any], translate: Callable[[str], str]) -> Templates:
     """Return the template renderer for a runbook, with the cluster's *values* and the condition functions."""
     conditions = Conditions(translate)
-    functions = {name: getattr(conditions, name) for name in CONDITION_NAMES}
+    functions = {name: ConditionSet.returned_by(getattr(conditions, name)) for name in CONDITION_NAMES}
     return Templates(
         runbook.file, {"on_paper": False, "lab_directory": "", "rescue_of": RescueValue, **values, **functions}
     )
@@ -133,7 +134,7 @@ def _fill_step(
         title=templates.text(written.title),
         prose=_prose(written.prose, templates),
         follows=follows or "",
-        when=tuple(when),
+        when=tuple(map(for_step_selection, when)),
         before=tuple(_conditions(written.before, templates)),
         ask=templates.text(_with_program(written.ask)),
         human=templates.text(_with_program(written.human)),

@@ -74,7 +74,7 @@ def start_run(
     if own:
         # A test runs as root. The tests in a user's file run only after the operator has seen and accepted them.
         report = replace(report, notes=(*report.notes, *([_GATE_NOT_TESTED] if gate else [])))
-    elif not report.refusal and (unmet := first_unmet_condition(site, gate)):
+    elif not report.refusal and (unmet := first_unmet_condition(fleet, site, gate)):
         report = replace(report, refusal=unmet.reason)
     report = replace(report, exit_code=ExitCode.REFUSED if report.refusal else ExitCode.OK)
     if options.plan:
@@ -88,7 +88,7 @@ def start_run(
         f"{description[:1].upper()}{description[1:]} ({fleet.cluster})?", yes=options.yes, environment=fleet.environment
     )
     # The prompt may have been open for hours.
-    if (own or not options.yes) and (unmet := first_unmet_condition(site, gate)):
+    if (own or not options.yes) and (unmet := first_unmet_condition(fleet, site, gate)):
         raise _refused(unmet.reason)
     polled = {node.name for node in context.facts.responding_nodes}
     # The nodes that have just met the conditions of the first step respond. Without conditions, a new poll decides.

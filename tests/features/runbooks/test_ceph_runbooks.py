@@ -81,7 +81,7 @@ def steps(world: World, name: str, *settings: str) -> dict[str, FilledStep]:
 
 
 def shell_test(name: str) -> str:
-    return str(getattr(Conditions(str), name)(NodeValue("pve01", "pve01")).conditions[0].test.line)
+    return str(next(getattr(Conditions(str), name)(NodeValue("pve01", "pve01"))).test.line)
 
 
 @pytest.mark.parametrize(

@@ -209,9 +209,7 @@ def test_lost_node_runbook_verifies_after_the_failback_that_each_guest_config_is
     world = make_failover_world()
     world.guest(200, {"pve03": 60})
 
-    assert [str(check.test) for check in steps(world)[-1].after] == [
-        "pve02# test -e /etc/pve/local/qemu-server/200.conf"
-    ]
+    assert [str(check.test) for check in steps(world)[-1].after] == ["pve02# ls /etc/pve/local/qemu-server/200.conf"]
 
 
 def with_returned_node() -> World:

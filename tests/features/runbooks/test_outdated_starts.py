@@ -55,7 +55,7 @@ def test_no_outdated_start_fails_only_if_a_task_waits_and_may_start_another_node
     tmp_path: Path, is_waiting: bool, configs: dict[int, str] | None, is_met: bool
 ) -> None:
     node = NodeValue("pve03", "pve03", guests=[SimpleNamespace(id="100")])
-    (condition,) = Conditions(str).no_outdated_start(node).conditions
+    (condition,) = Conditions(str).no_outdated_start(node)
     if configs is not None:
         (directory := tmp_path / "local/qemu-server").mkdir(parents=True)
         for vmid, text in configs.items():
