@@ -6,7 +6,7 @@ from dataclasses import replace
 from math import inf
 from typing import TYPE_CHECKING, Any, Self
 
-from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG, JobsFile
+from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG, HeldSnapshot, JobsFile
 from pvefleet.facts.host.services import UNIT_JOURNALS, JournalEntry
 from pvefleet.facts.observation import ProblemKind, Seen, polled
 from pvefleet.facts.pve.ha import HA, FailingMigration, HaFiles, Watchdog
@@ -60,6 +60,11 @@ class ClusterNode(NodeGuests, NodeHost, NodeMembership, NodeStorage):
     def replication_states(self) -> Seen[tuple[ReplicationState, ...]]:
         """The state of the replication jobs that the node runs."""
         return self[REPLICATION].states
+
+    @property
+    def replication_snapshots(self) -> Seen[tuple[HeldSnapshot, ...]]:
+        """The snapshots that replication keeps in the node's pools."""
+        return self[REPLICATION].held
 
     @property
     def ha_files(self) -> Seen[HaFiles]:

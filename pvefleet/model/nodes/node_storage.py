@@ -9,6 +9,7 @@ from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.guests.room import ROOM, STORAGE_ERRORS, STORAGE_STATES, STORAGES
 from pvefleet.facts.host.usage import ROOT_DISK, RootDisk
 from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.facts.storage.ceph import CEPH, CephFacts
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES, MappedDevices
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES, LocalVolumes
 from pvefleet.facts.storage.volumes import VOLUMES, StorageVolumes
@@ -72,6 +73,16 @@ class NodeStorage(NodeFacts):
     def zfs_datasets(self) -> Seen[tuple[Dataset, ...]]:
         """The file systems and volumes in the node's pools."""
         return self[ZFS].datasets
+
+    @property
+    def zfs_version(self) -> Seen[str]:
+        """The version of the storage library, which sends and receives ZFS volumes."""
+        return self[ZFS].version
+
+    @property
+    def ceph(self) -> CephFacts:
+        """The node's Ceph daemons and, if it has a monitor, the answers of Ceph."""
+        return self[CEPH]
 
     @property
     def zfs_snapshot_sizes(self) -> Seen[Mapping[str, int]]:
