@@ -27,6 +27,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.host.neighbors import NEIGHBORS
+from pvefleet.facts.observation import polled
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.storage.zfs import ZFS
@@ -61,7 +62,6 @@ from pvefleet.features.runbooks.drill_fixes import BACKUP_TOO_OLD, BLOCKER_FIXES
 from pvefleet.features.runbooks.drill_providers import StorageLoss, drill_with_providers
 from pvefleet.features.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, RestoreTest
 from pvefleet.features.runbooks.ha_predictions import predict_ha_guests
-from pvefleet.features.runbooks.values import nodes_with_unread_pools
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.nodes.health import unread_source_findings
@@ -159,9 +159,7 @@ def estimated_restore_seconds(size: int) -> int:
 def unread_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each ZFS listing, backup listing and record of restore tests that could not be read."""
     for node in cluster.responding_nodes:
-        yield from unread_source_findings(node, node.zfs_failures)
-        yield from unread_source_findings(node, (node[BACKUPS],) if node.has(BACKUPS) else ())
-        yield from unread_source_findings(node, (tests,) if (tests := node.get(RESTORE_TESTS)) else ())
+        yield from unread_source_findings(node, polled(*node.zfs_failures, node[BACKUPS], node[RESTORE_TESTS]))
         if node[BACKUPS].or_none and (unread_storages := ", ".join(node[BACKUPS].value.unread)):
             message = f"{node.name} could not list the backups on storage {unread_storages}"
             yield kinds.BACKUPS_UNREAD.finding(node.name, message)
@@ -327,8 +325,8 @@ def _unmoved_guest_row(
     complete = [(copy.synced_at, name) for copy, name in replicas if not copy.problem]
     if guest_needs.node_bound or (guest_needs.disks and not complete):
         # A node that was not read may have a replica.
-        unread = set() if cluster.is_config_only else set(nodes_with_unread_pools(cluster)) - {row.node}
-        pools_unknown = not guest_needs.node_bound and bool(unread)
+        is_unread = any(node.has_unknown_replicas for node in cluster.nodes if node.name != row.node)
+        pools_unknown = is_unread and not (guest_needs.node_bound or cluster.is_config_only)
         reasons = guest_needs.node_bound or (
             "some ZFS pools could not be read" if pools_unknown else "no other node has a replica",
         )

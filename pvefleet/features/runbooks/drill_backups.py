@@ -72,8 +72,8 @@ def _job_targets(cluster: Cluster, node: str, excluded: Collection[str]) -> dict
 def why_backups_are_unknown(cluster: Cluster, guest: Guest, loss: StorageLoss) -> tuple[str, ...]:
     """Return why a guest without a remaining backup is not known to be lost; empty if all backups were listed."""
     if not cluster.is_config_only:
-        listings = (node.get(BACKUPS) for node in cluster.nodes if node.name != guest.node)
-        is_complete = all(listing and listing.or_none and not listing.value.unread for listing in listings)
+        listings = (node[BACKUPS] for node in cluster.nodes if node.name != guest.node)
+        is_complete = all(listing.is_read and not listing.value.unread for listing in listings)
         return () if is_complete else ("some backup storages could not be read",)
     # A manual backup may exist, or a directory that is copied elsewhere.
     coverage = job_coverage(cluster)[guest.vmid]

@@ -65,9 +65,7 @@ def run_drill(
     proofs = {}
     if fleet.nodes:
         # Do not wait a second time for nodes that have just failed to respond.
-        responding = tuple(
-            node for node in fleet.nodes if any(responder.name == node.name for responder in cluster.responding_nodes)
-        )
+        responding = tuple(node for node in fleet.nodes if cluster.node(node.name).responded)
         proofs = last_rehearsals(fleet.environment, cluster.fingerprint)
         for vmid, failover in last_failovers(
             journal_copies.read_runs(run_context_for(replace(fleet, nodes=responding))).runs
@@ -84,13 +82,9 @@ def _standalone_command(fleet: Fleet) -> str:
     """Return the arguments that a standalone host can use instead of the drill for a node."""
     if fleet.standby_tables:
         return f"-H @{fleet.cluster} runbook.drill --lost @{fleet.standby_tables[0].source}"
-    if standbys := _standbys(fleet):
-        return f"-H @{standbys[0]} runbook.drill --lost @{fleet.cluster}"
+    if fleet.standby_names:
+        return f"-H @{fleet.standby_names[0]} runbook.drill --lost @{fleet.cluster}"
     return "guest.restore @all --test --plan"
-
-
-def _standbys(fleet: Fleet) -> tuple[str, ...]:
-    return fleet.inventory.standbys_of(fleet.cluster) if fleet.inventory else ()
 
 
 def _require_standby(fleet: Fleet, site: str) -> None:
@@ -99,7 +93,7 @@ def _require_standby(fleet: Fleet, site: str) -> None:
         message = "--record, --replay and --offline cannot be combined with the loss of a cluster"
         raise UsageError(message, hint="to read the lost cluster's guests from a file, use --config-backup PATH")
     if site == fleet.cluster:
-        standby = next(iter((*_standbys(fleet), *fleet.other_cluster_names)), "")
+        standby = next(iter((*fleet.standby_names, *fleet.other_cluster_names)), "")
         step = pvefleet_step("run it there", TaskCall("-H", f"@{standby}", "runbook.drill", "--lost", site))
         hint = step if standby else "add the standby to hosts.toml as another cluster, and select it with -H @NAME"
         raise UsageError(f"the command acts on {site} itself, but the drill for its loss runs on a standby", hint=hint)

@@ -16,7 +16,6 @@ from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.findings.kind import Kind, PlaceholderValue
 from pvefleet.core.formatting import listed
 from pvefleet.core.objectives import GuestObjectives
-from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.features.guests.backup.restore_points import restore_points
 from pvefleet.features.guests.backup.restore_tests import last_test_of_config
 from pvefleet.features.guests.placement.node_fit import can_start
@@ -254,9 +253,9 @@ class _SiteDrill:
 
     def _shared_storage_findings(self) -> Iterator[Finding]:
         """Yield a finding for each enabled backup job of the standby that writes to the other cluster's backups."""
-        readers = [node for node in self._facts.deciding_nodes if node[BACKUP_JOBS].is_read]
+        readers = [node for node in self._facts.deciding_nodes if node.backup_jobs.is_read]
         storages, theirs = self._view.storages.or_else({}), self.source.backups
-        for job in readers[0][BACKUP_JOBS].or_else(()) if readers else ():
+        for job in readers[0].backup_jobs.value if readers else ():
             if job.enabled and job.storage and _location(storages, job.storage) == _location(storages, theirs):
                 alias = "" if job.storage == theirs else f", under the name {theirs},"
                 message = (
@@ -278,7 +277,7 @@ def _standby_findings(cluster: Cluster) -> Iterator[Finding]:
     yield from unreachable_node_findings(cluster, cluster.membership)
     yield from drill.unread_findings(cluster)
     for node in cluster.responding_nodes:
-        yield from unread_source_findings(node, (node[BACKUP_JOBS],))
+        yield from unread_source_findings(node, (node.backup_jobs,))
 
 
 def _guests_without_objective(source_guests: Cluster, exempt: str) -> set[int]:

@@ -48,13 +48,3 @@ def rules_using_node(ha: HaModel, node: str, pve_names: Mapping[str, str]) -> It
             # Proxmox VE ignores --disable 0.
             set_rule = ("ha-manager", "rules", "set", "node-affinity", rule.id, *ha.resources_option(rule.id))
             yield value(rule.id, set_rule, rule.nodes, ("--disable", "1"), ("--delete", "disable"))
-
-
-def kept_together(ha: HaModel) -> Mapping[str, frozenset[str]]:
-    """Map each resource to those that HA keeps on the same node, including itself. HA merges overlapping rules."""
-    together: dict[str, frozenset[str]] = {}
-    for rule in ha.rules.or_else(()):
-        if rule.type == "resource-affinity" and rule.affinity == "positive" and not rule.disabled:
-            merged = frozenset(rule.resources).union(*{together[sid] for sid in rule.resources if sid in together})
-            together |= dict.fromkeys(merged, merged)
-    return together

@@ -14,7 +14,6 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import count
 from pvefleet.core.storage.types import is_local_zfs, is_shared
 from pvefleet.core.task_call import TaskCall
-from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.ha.state import HaModel
@@ -106,8 +105,8 @@ def model_lab(cluster: Cluster) -> LabModel:
 
 def _osds_per_node(cluster: Cluster) -> int:
     """Return the number of OSDs for each node of the lab, or 0 if the cluster has no Ceph."""
-    names = [node.name for node in cluster.responding_nodes if ceph_health.runs_ceph_daemons(cluster, node.name)]
-    counts = [len(daemons.osds) for name in names if (daemons := ceph_health.ceph_daemons_of(cluster, name))]
+    daemons = cluster.answers(lambda node: node.ceph.daemons).values()
+    counts = [len(own.osds) for own in daemons if own.osds or own.monitors]
     return min(_MAX_OSDS, max(1, *counts)) if counts else 0
 
 

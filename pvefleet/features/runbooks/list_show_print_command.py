@@ -24,7 +24,7 @@ from pvefleet.features.runbooks.runbook import ParameterKind, Runbook
 from pvefleet.features.runbooks.site_command import site_findings, values_with_sites
 from pvefleet.features.runbooks.templates import Templates, escape_markdown
 from pvefleet.features.runbooks.unread_sources import timeout_findings, unread_findings
-from pvefleet.features.runbooks.values import nodes_with_unread_pools, unread_config_files
+from pvefleet.features.runbooks.values import unread_config_files
 from pvefleet.features.status.check_command import run_checks
 from pvefleet.features.wizards.command import wizard_language
 from pvefleet.model.cluster import Cluster
@@ -86,7 +86,7 @@ class RunbookContext:
             return (
                 translate(_("No node could be read. This runbook is based on hosts.toml only and lists no guests.")),
             )
-        pools = [name for name in nodes_with_unread_pools(self.facts) if name not in unread]
+        pools = [node.name for node in self.facts.responding_nodes if node.has_unknown_replicas]
         templates = (
             (unread, translate(_("Could not read {nodes}. It is unknown which guests were running there."))),
             (

@@ -23,7 +23,7 @@ from pvefleet.features.recovery.guest_restore.selection import selected_vmids, s
 from pvefleet.features.recovery.guest_restore.takeover_command import parse_source, read_source_guests
 from pvefleet.features.runbooks import site_values
 from pvefleet.features.runbooks.site_values import SiteQuery, SiteRestores
-from pvefleet.features.runbooks.values import GuestValue, cluster_values, nodes_with_unread_pools, unread_config_files
+from pvefleet.features.runbooks.values import GuestValue, cluster_values, unread_config_files
 from pvefleet.features.status.check import checked_sections
 from pvefleet.features.status.other_sites import (
     is_silent,
@@ -125,9 +125,10 @@ def _choose_backups(fleet: Fleet, cluster: Cluster, source: Standby, query: Site
 
 def _read_originals(fleet: Fleet, site: str) -> dict[str, GuestValue]:
     """Return the guests of *site* by VMID, or none unless the volumes and jobs of all its nodes are known."""
-    other = fleet.other_cluster(site)
-    cluster = other.facts(*checked_sections(), ZFS) if other else None
-    if other is None or cluster is None or unread_config_files(cluster) or nodes_with_unread_pools(cluster):
+    if (other := fleet.other_cluster(site)) is None:
+        return {}
+    cluster = other.facts(*checked_sections(), ZFS)
+    if unread_config_files(cluster) or any(node.has_unknown_replicas for node in cluster.nodes):
         return {}
     values: dict[str, Any] = cluster_values(cluster, other.entries)
     return {guest.id: guest for guest in values["guests"]}

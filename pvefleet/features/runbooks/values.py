@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache, partial
@@ -11,6 +12,7 @@ from pvefleet.core.storage.types import type_of
 from pvefleet.features.failover.decide import FailoverOptions, decide_failover
 from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.failover.starts import DEFAULT_START, StartPolicy, is_wanted_running, known_states
+from pvefleet.features.guests.backup.backups import newest_backups
 from pvefleet.features.guests.needs import needs_from_config
 from pvefleet.features.guests.owed import held_guests, left_volumes
 from pvefleet.features.guests.rescue import moved_guests
@@ -19,13 +21,14 @@ from pvefleet.features.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_ran
 from pvefleet.features.guests.steps import import_commands
 from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.reporting.fields import cluster_name
-from pvefleet.features.runbooks.guest_data import backup_to_restore, deleted_vmids, disk_storage, zfs_volumes
 from pvefleet.features.runbooks.ha_predictions import predict_ha_guests
-from pvefleet.features.runbooks.ha_rule_values import HaRuleValue, kept_together, rules_using_node
+from pvefleet.features.runbooks.ha_rule_values import HaRuleValue, rules_using_node
 from pvefleet.features.runbooks.unread_sources import placement_failures
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.ha.rule_conflicts import kept_together
+from pvefleet.model.ha.rules import all_constraints
 from pvefleet.model.nodes.releases import pve_release
 from pvefleet.model.replicas.jobs import DEFAULT_SCHEDULE, effective_target, schedule_of
 from pvefleet.model.replicas.unreplicated import (
@@ -34,6 +37,9 @@ from pvefleet.model.replicas.unreplicated import (
     failback_enabled,
     failback_group,
 )
+
+_DISK_KEY = re.compile(r"(?:ide|sata|scsi|virtio)[0-9]+|rootfs")
+_GUEST_VOLUME = re.compile(r"(?P<parent>.+)/(?P<name>(?:vm|subvol)-(?P<vmid>[0-9]+)-[^/]+)")
 
 
 @dataclass(eq=False, repr=False)
@@ -252,11 +258,6 @@ class VolumeValue:
         return f"{self.parent}/{self.name}"
 
 
-def nodes_with_unread_pools(cluster: Cluster) -> tuple[str, ...]:
-    """Return the names of the nodes whose replicas are unknown."""
-    return tuple(node.name for node in cluster.nodes if node.has_unknown_replicas)
-
-
 def unread_config_files(cluster: Cluster) -> tuple[str, ...]:
     """Return the files in /etc/pve that no node provided, and without which template values are wrongly empty."""
     replication, ha = cluster.replication, cluster.ha
@@ -299,11 +300,14 @@ def cluster_values(cluster: Cluster, entries: Sequence[NodeEntry]) -> dict[str, 
             rescued.left_volumes = left_volumes(cluster, moved.vmid, moved.home)
             nodes[moved.home].rescued.append(rescued)
     _add_ha_rules(cluster, nodes, guests)
-    deleted = {vmid: _deleted_guest(cluster, nodes, vmid) for vmid in deleted_vmids(cluster)}
+    backups = newest_backups(cluster)
+    gone = sorted(backups.keys() - cluster.guests_by_vmid.keys())
+    deleted = {vmid: _deleted_guest(cluster, nodes, vmid, backups[vmid][0]) for vmid in gone}
     for vmid, guest in (guests | deleted).items():
-        guest.backup_node, guest.backup = backup_to_restore(cluster, vmid, guest.node.name)
-        volumes = zfs_volumes(cluster).get(vmid, ())
-        guest.volumes = [VolumeValue(nodes[node], parent, name) for node, parent, name in volumes if node in nodes]
+        if vmid in backups:
+            reader, point = backups[vmid]
+            guest.backup, guest.backup_node = point.volid, guest.node.name if guest.node.name in point.nodes else reader
+    _add_volumes(cluster, nodes, guests | deleted)
     releases = [version[:2] for node in cluster.responding_nodes if (version := pve_release(node))]
     return {
         "cluster": cluster_name(cluster),
@@ -325,13 +329,21 @@ def cluster_values(cluster: Cluster, entries: Sequence[NodeEntry]) -> dict[str, 
     }
 
 
-def _deleted_guest(cluster: Cluster, nodes: Mapping[str, NodeValue], vmid: int) -> GuestValue:
-    """Return a guest without a configuration. Its replication jobs may still exist."""
+def _deleted_guest(cluster: Cluster, nodes: Mapping[str, NodeValue], vmid: int, reader: str) -> GuestValue:
+    """Return a guest that has only a backup, which the node *reader* lists. Its replication jobs may still exist."""
     jobs = [job for job in cluster.replication.jobs_of(vmid) if job.target in nodes]
-    last_nodes = (*(job.source or "" for job in jobs), backup_to_restore(cluster, vmid, "")[0], *nodes)
+    last_nodes = (*(job.source or "" for job in jobs), reader, *nodes)
     guest = GuestValue(str(vmid), next(nodes[name] for name in last_nodes if name in nodes), exists=False)
     guest.jobs = [JobValue(job.id, guest, nodes[job.target], schedule_of(job), not job.disabled) for job in jobs]
     return guest
+
+
+def _add_volumes(cluster: Cluster, nodes: Mapping[str, NodeValue], guests: Mapping[int, GuestValue]) -> None:
+    """Add each guest's ZFS volumes, except base images, which clones refer to."""
+    for name, datasets in cluster.answers(lambda node: node.zfs_datasets).items():
+        for match in filter(None, (_GUEST_VOLUME.fullmatch(dataset.name) for dataset in datasets)):
+            if name in nodes and (guest := guests.get(int(match["vmid"]))):
+                guest.volumes.append(VolumeValue(nodes[name], match["parent"], match["name"]))
 
 
 def _add_ha_rules(cluster: Cluster, nodes: Mapping[str, NodeValue], guests: Mapping[int, GuestValue]) -> None:
@@ -339,14 +351,14 @@ def _add_ha_rules(cluster: Cluster, nodes: Mapping[str, NodeValue], guests: Mapp
     for node in nodes.values():
         node.ha_rules = list(rules_using_node(ha, node.name, pve_names))
     managed = {guest.sid: guest for guest in guests.values() if guest.ha}
-    together = kept_together(ha)
+    together = kept_together(rule for rule in all_constraints(ha) if not rule.disabled)
     for sid, guest in managed.items():
         guest.together = [managed[other] for other in sorted(together.get(sid, {sid})) if other in managed]
 
 
 def _node(cluster: Cluster, entry: NodeEntry) -> NodeValue:
-    peer, daemons = cluster.membership.by_name(entry.name), ceph_health.ceph_daemons_of(cluster, entry.name)
-    members = cluster.membership
+    node, members = cluster.node(entry.name), cluster.membership
+    peer = members.by_name(entry.name)
     partition = next((partition for partition in members.partitions if entry.name in partition.viewers), None)
     return NodeValue(
         name=entry.name,
@@ -355,9 +367,9 @@ def _node(cluster: Cluster, entry: NodeEntry) -> NodeValue:
         links=dict(peer.addresses if peer else entry.links),
         bmc=str(entry.bmc.endpoint) if entry.bmc else "",
         votes=peer.votes if peer else 1,
-        answers=cluster.node(entry.name).responded,
+        answers=node.responded,
         osds=tuple(sorted(osd for osd, host in ceph_health.osd_hosts(cluster).items() if host == entry.name)),
-        monitors=daemons.monitors if daemons else (),
+        monitors=node.ceph.daemons.map(lambda daemons: daemons.monitors).or_else(()),
         quorate=partition is not None and partition.quorate,
         standalone=len(cluster.nodes) == 1 and not members.peers,
         _partition=tuple(map(members.name_of, partition.members)) if partition and members.partitions[1:] else (),
@@ -422,7 +434,9 @@ def _guests(cluster: Cluster, nodes: Mapping[str, NodeValue]) -> dict[int, Guest
             if not needs.node_bound:
                 movable.add(guest.vmid)
             value.half_snapshots = tuple(snapshot.name for snapshot in conf.snapshots if snapshot.snapstate)
-            value.storage, value.unsaved = disk_storage(conf, storages), excluded_disks(guest.type, conf)
+            disks = (text for key, text in conf.options if _DISK_KEY.fullmatch(key) and "media=cdrom" not in text)
+            value.storage = next((name for text in disks if (name := text.partition(":")[0]) in storages), "")
+            value.unsaved = excluded_disks(guest.type, conf)
         value.node.guests.append(value)
         values[guest.vmid] = value
     return values
