@@ -14,7 +14,7 @@ from pvefleet.engine.journal import read_entries, read_header
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.features.runbooks.execution import RunbookExecutor
-from pvefleet.features.runbooks.run_report import awaited_confirmation, journaled_runbook, run_report
+from pvefleet.features.runbooks.run_report import journaled_runbook, run_report
 from tests.released.files import LAST_RELEASE, RELEASE_DIRECTORIES, releases_with
 from tests.released.reports import OWN_RUNBOOK, Result, recorded_reports, replay, unpack
 from tests.support.scenarios.json_differences import removed_or_changed_values
@@ -126,7 +126,7 @@ def test_black_box_from_an_earlier_release_opens_with_the_same_content(release: 
 def test_runbook_paused_by_an_earlier_release_resumes_after_its_completed_steps(release: Path) -> None:
     header = read_header((release / "runbook-run/header").read_text())
     entries = read_entries((release / "runbook-run/journal").read_text())
-    (confirmation,) = filter(None, map(awaited_confirmation, run_report(KnownRun(header, tuple(entries))).steps))
+    (confirmation,) = (step.awaits for step in run_report(KnownRun(header, tuple(entries))).steps if step.awaits)
     environment = FakeRunbookEnvironment(person=False)
 
     state = RunbookExecutor(journaled_runbook(header).steps, entries, environment, confirmation).execute()

@@ -22,7 +22,6 @@ from pvefleet.features.runbooks.list_show_print_command import RunbookContext, l
 from pvefleet.features.runbooks.print_view import paper_markdown
 from pvefleet.features.runbooks.report import PaperReport
 from pvefleet.features.runbooks.run_command import start_run
-from pvefleet.features.runbooks.run_report import awaited_confirmation
 from pvefleet.features.runbooks.values import cluster_values
 from pvefleet.features.status.check_command import run_checks
 from tests.support.paper_runbook import follow_printed_runbook
@@ -83,8 +82,8 @@ def run_by_tool(
         steps = {step.id: step for step in fill_runbook(context.runbook, context.resolve_parameters()).steps}
         report = start_run(fleet, rehearsal_lab.commands, context, options)
         assert isinstance(report, RunReport), report
-        while paused := next((step for step in report.steps if awaited_confirmation(step)), None):
-            answer = f"{paused.id} no" if int(paused.id) in declined else awaited_confirmation(paused)
+        while paused := next((step for step in report.steps if step.awaits), None):
+            answer = f"{paused.id} no" if int(paused.id) in declined else paused.awaits
             if answer == f"{paused.id} done":
                 rehearsal_lab.simulate_manual_step(steps[paused.id])
             report = resume_run(fleet, report.id, replace(options, confirm=answer), rehearsal_lab.commands)

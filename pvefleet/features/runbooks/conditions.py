@@ -16,6 +16,8 @@ from pvefleet.features.runbooks.checks import shell_test
 from pvefleet.features.runbooks.filled import Check, Condition, NativeCommand
 from pvefleet.features.runbooks.values import GuestValue, JobValue, NodeValue, VolumeValue
 from pvefleet.model.ceph.health import HEALTHY_PG_STATES
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.services import ServiceState
 
 _Value = TypeVar("_Value", NodeValue, GuestValue, JobValue, VolumeValue)
 _Nodes = NodeValue | Iterable[NodeValue]
@@ -36,6 +38,12 @@ _CLEAN_PGS = rf"[0-9]+ active\+clean(\+({'|'.join(sorted(HEALTHY_PG_STATES - {'a
 _INACTIVE_PGS = ("stale", "down", "incomplete", "peered", "peering", "activating", "unknown", "unfound")
 _STATUS = "corosync-quorumtool -s"
 _LINKS = Check("corosync-cfgtool -s", (("connected",),), ("disconnected",))
+
+_SERVICE_STATES = {
+    "active": (ServiceState.RUNNING,),
+    "inactive": (ServiceState.STOPPED, ServiceState.FAILED),
+    "down": (ServiceState.STOPPED, ServiceState.FAILED, ServiceState.RESTARTING),
+}
 
 _NEWEST_INITRD = "ls -v /boot/vmlinuz-* | sed -n '$s/vmlinuz/initrd.img/p' | xargs -r test -s"
 _ESPS = Check(
@@ -298,6 +306,24 @@ class Conditions:
         compiled = " && ".join(f"({shell_test(check)})" for check in checks) if checks[1:] else shell_test(checks[0])
         command = NativeCommand(host.name, host.pve, test or compiled)
         return Condition(self.say(words).format_map({"node": host, **names}), command, checks, ask)
+
+
+def is_met(condition: Condition, cluster: Cluster) -> bool:
+    """Answer the question of *condition* for its node. Raise Unread if the answer is unknown."""
+    node, (name, *subjects) = cluster.node(condition.test.node), condition.question
+    if name in _SERVICE_STATES:
+        return node.service(subjects[0]).value in _SERVICE_STATES[name]
+    vmids = set(map(int, subjects))
+    # The target of a migration has a process before it owns the guest.
+    is_owner = vmids <= node.own_vmids.value
+    return is_owner and (name == "located" or vmids <= node.guest_processes.value.running)
+
+
+def for_step_selection(condition: Condition) -> Condition:
+    """Return *condition* as ``if`` uses it. A service in a restart loop needs a repair, although it has not stopped."""
+    if condition.question[:1] == ("inactive",):
+        return replace(condition, question=("down", *condition.question[1:]))
+    return condition
 
 
 def describes_outage(condition: Condition) -> bool:

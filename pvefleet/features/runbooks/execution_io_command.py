@@ -30,11 +30,11 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.host.services import UNIT_STATES
 from pvefleet.facts.observation import Unread
 from pvefleet.features.runbooks import run_view
+from pvefleet.features.runbooks.conditions import is_met
 from pvefleet.features.runbooks.execution import StepOutcome, UnmetCondition
 from pvefleet.features.runbooks.filled import Condition, FilledRunbook, FilledStep, split_cluster_option
 from pvefleet.features.runbooks.plain_text import strip_markup
 from pvefleet.features.runbooks.protection import protects_data
-from pvefleet.features.runbooks.questions import is_met
 from pvefleet.features.runbooks.run_report import runs_of_commands
 from pvefleet.features.runbooks.view import command_line
 from pvefleet.model.cluster import Cluster
@@ -106,7 +106,7 @@ def _timeout(condition: Condition) -> float:
 
 @dataclass
 class ClusterIO:
-    """The real surroundings of one attempt at a run.
+    """The :class:`.RunbookIO` of one attempt at a run on a real cluster.
 
     Attributes:
         known_runs: the runs that were known when the attempt began, newest first.
@@ -139,17 +139,14 @@ class ClusterIO:
 
     @property
     def operator(self) -> str:
-        """The operator's identity, as recorded in the journal."""
         return self.logbook.context.owner
 
     @property
     def pause_requested(self) -> bool:
-        """Whether a pause of the run has been requested."""
         return self.logbook.pause_requested
 
     @property
     def is_approved_in_advance(self) -> bool:
-        """Whether native commands may run without a prompt."""
         return self.options.yes
 
     def print_event(self, event: str, step: FilledStep | None = None, **fields: Any) -> None:
@@ -162,20 +159,17 @@ class ClusterIO:
         run_view.print_progress(details, self.options.as_json, introduced=step is self._shown)
 
     def record(self, step: FilledStep, phase: str, why: str = "") -> None:
-        """Record a phase of *step* in the journal, and print it."""
         entry = self.logbook.note(step.id, phase, why)
         if phase != Phase.RESULT:
             self.print_event("step", step, phase=str(phase), why=entry.reason)
 
     def show_step(self, step: FilledStep) -> None:
-        """Show the operator the step that is about to run."""
         self._shown = step
         run_view.print_current_step(step, self.filled)
 
     def wait_for_conditions(
         self, step: FilledStep, conditions: Sequence[Condition], seconds: float
     ) -> UnmetCondition | None:
-        """Wait up to *seconds* for the conditions. Return None once all are met, or else the first unmet condition."""
         time, last_reason, responded = self.fleet.environment, "", set[str]()
         context, end = self.logbook.context, time.monotonic() + seconds
         while (unmet := first_unmet_condition(self.fleet, context, conditions, responded)) and time.monotonic() < end:
@@ -190,15 +184,12 @@ class ClusterIO:
         return run_view.ask_decision(question, self.filled.language) if self.fleet.environment.interactive else None
 
     def ask_step_done(self, step: FilledStep) -> bool:  # noqa: ARG002
-        """Return whether the operator confirms that the manual step is done."""
         return self.fleet.environment.interactive and run_view.ask_step_done(self.filled.language)
 
     def ask_approval(self, step: FilledStep) -> bool:
-        """Return whether the operator approves the native commands of *step*."""
         return self.fleet.environment.interactive and run_view.ask_approval(step, self.filled.language)
 
     def run_command(self, step: FilledStep, number: int, confirm: str) -> StepOutcome:
-        """Run the pvefleet command at index *number*, or the native command if the step has no pvefleet commands."""
         return self._run_pvefleet(step, number, confirm) if step.pvefleet else self._run_native(step, number)
 
     def _run_native(self, step: FilledStep, number: int) -> StepOutcome:
@@ -222,14 +213,9 @@ class ClusterIO:
         return StepOutcome(Phase.DONE)
 
     def command_id(self, step: FilledStep, number: int) -> str:
-        """Return the ID that marks the runs of the pvefleet command at index *number*."""
         return command_id(self.logbook.header.id, step.id, number)
 
     def has_run(self, step: FilledStep, number: int) -> bool | None:
-        """Check whether the pvefleet command at index *number* has a run that is open or has succeeded.
-
-        Return None if it has no such run, but may have changed something.
-        """
         states = [run_state(run.entries) for run in self._runs_of(step, number)]
         if states and (states[0] is RunState.DONE or states[0] not in CLOSED):
             return True

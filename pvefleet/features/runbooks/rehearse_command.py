@@ -37,7 +37,7 @@ from pvefleet.features.runbooks.list_show_print_command import load_runbook_cont
 from pvefleet.features.runbooks.matching import HISTORICAL_CODES
 from pvefleet.features.runbooks.report import RehearsalReport, TimedStep
 from pvefleet.features.runbooks.run_command import start_run
-from pvefleet.features.runbooks.run_report import awaited_confirmation, journaled_runbook
+from pvefleet.features.runbooks.run_report import journaled_runbook
 from pvefleet.features.status.check_command import run_checks
 
 _MAX_STEP_SECONDS = 600.0
@@ -150,10 +150,10 @@ def rehearse_on(
         local_context = run_context_for(replace(fleet, nodes=()))
         (header,) = (run.header for run in _journals(local_context) if run.header.id == report.id)
         filled = journaled_runbook(header)
-        while paused := next((step for step in report.steps if awaited_confirmation(step)), None):
-            if awaited_confirmation(paused) == f"{paused.id} done":
+        while paused := next((step for step in report.steps if step.awaits), None):
+            if paused.awaits == f"{paused.id} done":
                 lab.simulate_manual_step(filled.steps[int(paused.id) - 1])
-            resumed = resume_run(fleet, report.id, replace(options, confirm=awaited_confirmation(paused)), lab.commands)
+            resumed = resume_run(fleet, report.id, replace(options, confirm=paused.awaits), lab.commands)
             assert isinstance(resumed, RunReport)
             report = resumed
     done = report.state is RunState.DONE

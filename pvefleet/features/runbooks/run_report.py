@@ -104,11 +104,6 @@ def _step(step: FilledStep, entry: Entry | None) -> RunStep:
     return RunStep(step.id, strip_markup(step.title), entry.phase, entry.reason, entry.at, awaits=entry.awaits)
 
 
-def awaited_confirmation(step: RunStep) -> str:
-    """Return the ``--confirm`` text that a paused step waits for, or an empty string."""
-    return step.awaits
-
-
 def _next_steps(
     run: str,
     current: tuple[FilledStep, RunStep] | None,
@@ -133,7 +128,7 @@ def _next_steps(
         yield suggest(resume())
         return
     step, shown = current
-    text = awaited_confirmation(shown)
+    text = shown.awaits
     if text == f"{step.id} yes":
         # Either answer can cost data, depending on the question.
         yield pvefleet_step("", resume(text), condition=f"{strip_markup(step.ask)} If so")
