@@ -110,8 +110,8 @@ class Conditions:
         words, stopped = _("{unit} is not running on {node}"), _unit_check(unit, "inactive", "failed")
         for node in _each(nodes):
             if unit in UNITS:
-                not_queued = Check(f"systemctl show -p Job --value {unit}", is_silent=True)
-                yield self._on(node, words, stopped, not_queued, ask=("inactive", unit), unit=unit)
+                check = replace(stopped, command=f"systemctl show -p Job {unit} | grep Job=. || {stopped.command}")
+                yield self._on(node, words, check, ask=("inactive", unit), unit=unit)
             else:
                 yield self._on(node, words, stopped, test=f"! systemctl -q is-active {shlex.quote(unit)}", unit=unit)
 

@@ -7,8 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.features.runbooks.checks import shell_test
+from pvefleet.features.runbooks.conditions import Conditions
+from pvefleet.features.runbooks.values import NodeValue
 from tests.support.in_memory.world import World
 from tests.support.runbook_player import BYSTANDER, RunbookPlayer, replicated_cluster
+from tests.support.runbook_shell import Shell
 from tests.support.runbooks import FRONT_MATTER
 
 pytestmark = pytest.mark.slow
@@ -56,6 +60,19 @@ def test_service_condition_follows_the_state_in_the_model(
     STATES[state](player.model)
 
     assert phase_of(player, f"{key}: {name}(nodes[0], '{UNIT}')") == phase, str(player)
+
+
+@pytest.mark.parametrize(
+    ("state", "job", "status"), [("inactive", "", 0), ("failed", "", 0), ("inactive", "74", 1), ("active", "", 1)]
+)
+def test_printed_check_for_an_inactive_service_fails_while_its_start_is_queued(
+    state: str, job: str, status: int, tmp_path: Path
+) -> None:
+    shell = Shell(tmp_path)
+    shell.program("systemctl", f"case $1 in show) echo Job={job} ;; is-active) echo {state} ;; esac")
+    (condition,) = Conditions(str).inactive(NodeValue("pve01", "pve01"), UNIT)
+
+    assert [shell.run(shell_test(check)).returncode for check in condition.checks] == [status]
 
 
 @pytest.mark.parametrize("name", ["runs", "located"])
