@@ -12,7 +12,6 @@ import pytest
 from pvefleet.facts.section import Section
 
 FEATURES = Path(__file__).parents[2] / "pvefleet/features"
-EXEMPT = ("reporting", "runbooks")
 
 
 def foreign_reads(source: str) -> Iterator[int]:
@@ -58,11 +57,6 @@ def test_the_search_finds_each_form_of_a_read(expression: str, is_found: bool) -
 @pytest.mark.slow
 def test_no_feature_reads_a_shared_section() -> None:
     paths = (path.relative_to(FEATURES) for path in FEATURES.glob("*/**/*.py"))
-    found = [
-        f"{path}:{line}"
-        for path in paths
-        if path.parts[0] not in EXEMPT
-        for line in foreign_reads((FEATURES / path).read_text())
-    ]
+    found = [f"{path}:{line}" for path in paths for line in foreign_reads((FEATURES / path).read_text())]
 
     assert found == [], "ask the model"

@@ -157,9 +157,7 @@ class ArmHa(_SwitchHa):
     """
 
     name: ClassVar[str] = "ha.arm"
-    reads: ClassVar[frozenset[Section]] = (
-        _SwitchHa.reads | guest_state.READS | keep_in_place.READS | {EVIDENCE, HELD_GUESTS}
-    )
+    reads: ClassVar[Reads] = _SwitchHa.reads | guest_state.READS | keep_in_place.READS | {EVIDENCE, HELD_GUESTS}
     traits = Traits(step_guard=with_standby_gate)
 
     stated_off: tuple[tuple[str, str], ...] = field(default=(), metadata=stored_as("off"))
