@@ -31,6 +31,7 @@ _ABORTED_TASKS = {
     "migrateall": "a bulk migration",
     "startall": "a bulk start",
 }
+_TRUE = ("1", "on", "yes", "true")
 _SIGTERM = 15
 _SECONDS = 20.0
 _SYNC_SECONDS = 4.0
@@ -234,7 +235,7 @@ class Job:
         guests = tuple(
             GuestRecord(vmid, config["type"], was_running=False, outcome=GuestOutcome.SHUT_DOWN)
             for vmid, config in files.configs.items()
-            if files.resources.get(vmid) in ("stopped", "disabled") and config.get("onboot") == "1"
+            if files.resources.get(vmid) in ("stopped", "disabled") and config.get("onboot", "").lower() in _TRUE
             if not config.get("lock") and config.get("template") != "1"
         )
         state.update(kept_off=guests)

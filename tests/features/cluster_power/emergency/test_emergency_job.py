@@ -127,8 +127,9 @@ def test_emergency_job_stops_and_disables_the_lrm_before_pve_9_2(
     assert as_shutdown_premise("lab", [*site.records().values()]).services == to_restart
 
 
-def test_emergency_job_clears_onboot_of_a_stopped_ha_guest_and_records_it(site: Site) -> None:
-    guest, site.resources = FakeGuest(config={"onboot": "1"}, stops_at=0), {100: "stopped"}
+@pytest.mark.parametrize("onboot", ["1", "yes"])
+def test_emergency_job_clears_onboot_of_a_stopped_ha_guest_and_records_it(site: Site, onboot: str) -> None:
+    guest, site.resources = FakeGuest(config={"onboot": onboot}, stops_at=0), {100: "stopped"}
     site.add("pve01", {100: guest})
     site.shut_down(300)
 
