@@ -17,7 +17,7 @@ from pvefleet.facts.cluster import RawFacts, assemble
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.demand import ask
 from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.guests.room import ROOM, DeviceMapping
+from pvefleet.facts.guests.room import HOST_RESOURCES, DeviceMapping
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.host.machine import Machine
 from pvefleet.facts.observation import Seen
@@ -339,7 +339,9 @@ class Cluster(ClusterFacts):
     @cached_answer
     def device_mappings(self) -> Seen[tuple[DeviceMapping, ...]]:
         """The resource mappings. Their nodes have their names in the cluster."""
-        return Seen.first_read("the resource mappings", (node[ROOM].mappings for node in nodes_by_authority(self)))
+        return Seen.first_read(
+            "the resource mappings", (node[HOST_RESOURCES].mappings for node in nodes_by_authority(self))
+        )
 
     @cached_answer
     def time_zone(self) -> tzinfo:

@@ -36,7 +36,7 @@ exec "$1" set "$2" --onboot 1
 def guests_to_keep_off(cluster: Cluster) -> tuple[ClusterGuest, ...]:
     """Return the stopped HA guests whose ``onboot`` option can be cleared."""
     return tuple(
-        ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "")
+        ClusterGuest(guest.vmid, guest.type, guest.node, guest.known_name)
         for guest in _would_start(cluster)
         if not _obstacle(cluster, guest)
     )
@@ -55,7 +55,7 @@ def plan_rows(cluster: Cluster) -> Iterator[GuestMove]:
                 OFF,
                 "onboot is cleared until cluster.start, so that the guest does not start while HA is disarmed",
             )
-        yield GuestMove(guest.vmid, guest.name or "", guest.node, "", None, None, False, why, (), how=how)
+        yield GuestMove(guest.vmid, guest.known_name, guest.node, "", None, None, False, why, (), how=how)
 
 
 def _would_start(cluster: Cluster) -> Iterator[Guest]:
@@ -70,8 +70,8 @@ def _obstacle(cluster: Cluster, guest: Guest) -> str:
     """Return why ``onboot`` cannot be cleared. None of these reasons may block an emergency shutdown."""
     if guest.conf is None:
         return "the guest's configuration could not be read"
-    if guest.lock:
-        return f"onboot cannot be cleared because the guest is locked ({guest.lock})"
+    if guest.known_lock:
+        return f"onboot cannot be cleared because the guest is locked ({guest.known_lock})"
     return cluster_health.is_pmxcfs_writable(cluster, node=guest.node).why
 
 

@@ -41,7 +41,7 @@ def running_before(
         else:
             vmids.update(choice.vmids)
     guests = tuple(
-        ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf))
+        ClusterGuest(guest.vmid, guest.type, guest.node, guest.known_name, startup_of(guest.conf))
         for guest in inventory.guests
         if guest.vmid in vmids
     )

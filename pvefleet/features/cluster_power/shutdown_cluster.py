@@ -195,8 +195,8 @@ class ShutdownCluster(Procedure[Premise]):
         if ceph and not (verdict := ceph_health.is_ceph_healthy(cluster)).met:
             yield SITE_CEPH_UNHEALTHY.finding((*ceph_health.monitor_nodes(cluster), ceph)[0], verdict.why)
         for guest in _running(cluster):
-            if guest.lock and guest.has_running_task.is_no:
-                message = f"guest {guest.vmid} is locked ({guest.lock}) and cannot be shut down"
+            if guest.known_lock and guest.has_running_task.is_no:
+                message = f"guest {guest.vmid} is locked ({guest.known_lock}) and cannot be shut down"
                 emergency = manual_step("add --emergency, which ignores locks", condition="In a power failure")
                 fix = (emergency, *unlock_advice(cluster, guest).fix())
                 yield SITE_GUEST_LOCKED.finding(str(guest.vmid), message, fix=fix)
@@ -324,7 +324,7 @@ def _cluster_guests(cluster: Cluster) -> tuple[ClusterGuest, ...]:
     for guest in _running(cluster):
         resource = resources.get(sid_of(guest))
         ha = settings_of(resource) if resource is not None and resource.state != IGNORED else None
-        placed = ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf), ha)
+        placed = ClusterGuest(guest.vmid, guest.type, guest.node, guest.known_name, startup_of(guest.conf), ha)
         found.append(replace(placed, identity=identity_of(guest.type, guest.conf)) if guest.conf else placed)
     return provider_order.with_provider_levels(cluster, found)
 

@@ -315,7 +315,7 @@ class StartCluster(Procedure[Premise]):
     def _kept_off(self, cluster: Cluster) -> tuple[ClusterGuest, ...]:
         responding, held = {node.name for node in cluster.responding_nodes}, self._held_off(cluster)
         return tuple(
-            ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "")
+            ClusterGuest(guest.vmid, guest.type, guest.node, guest.known_name)
             for guest in cluster.guests
             if guest.vmid in self.kept_off and guest.node in responding and guest.vmid not in held
         )
@@ -328,9 +328,12 @@ class StartCluster(Procedure[Premise]):
         """Return the locks that no task holds. A node without quorum or power could not remove them."""
         removable = _LOCAL_LOCKS if self._excluded_nodes else _LOCAL_LOCKS | _CROSS_NODE_LOCKS
         return tuple(
-            (PlacedGuest(guest.vmid, guest.type, guest.node), guest.lock)
+            (PlacedGuest(guest.vmid, guest.type, guest.node), guest.known_lock)
             for guest in cluster.guests
-            if guest.vmid in vmids and guest.lock and guest.lock in removable and guest.has_running_task.is_no
+            if guest.vmid in vmids
+            and guest.known_lock
+            and guest.known_lock in removable
+            and guest.has_running_task.is_no
         )
 
     def _wanted(self, cluster: Cluster) -> tuple[ClusterGuest, ...]:

@@ -94,4 +94,4 @@ def _marker_times(cluster: Cluster, boots: Mapping[str, str]) -> Mapping[str, fl
 
 
 def _cluster_guest(guest: Guest) -> ClusterGuest:
-    return ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf))
+    return ClusterGuest(guest.vmid, guest.type, guest.node, guest.known_name, startup_of(guest.conf))

@@ -99,7 +99,7 @@ def decide_failover(
             continue
         if guest.conf is None or storages is None:
             why = guest.problem or "the guest's configuration or storage.cfg could not be read"
-            staying.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))
+            staying.append(NotMoved(guest.vmid, guest.type, guest.known_name, why))
             continue
         wanted = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
         may_be_held = guest.vmid in held.value if held.is_read else not hypothetical

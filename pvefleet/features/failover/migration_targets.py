@@ -18,7 +18,7 @@ def waiting_target_findings(cluster: Cluster, lost: str) -> Iterator[Finding]:
     """
     for vmid, node in cluster.guest_inventory.running_unowned:
         guest = cluster.guests_by_vmid.get(vmid)
-        if guest and guest.owner_down and (guest.node, guest.type, guest.lock) == (lost, "qemu", "migrate"):
+        if guest and guest.owner_down and (guest.node, guest.type, guest.known_lock) == (lost, "qemu", "migrate"):
             message = f"a QEMU process on {node} still waits for the interrupted migration of VM {vmid} from {lost}"
             stop = native_step(f"Stop that process on {node}", f"systemctl stop {vmid}.scope", node=node)
             yield RUNS_WITHOUT_CONF.finding(str(vmid), message, fix=(stop,))

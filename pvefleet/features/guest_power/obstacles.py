@@ -158,11 +158,11 @@ class _Judge:
         self._last_seen = {name: last_seen_guests(cluster, name) for name in offline_nodes(cluster)}
 
     def describe(self, guest: Guest) -> PowerGuest:
-        planned = PowerGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf))
+        planned = PowerGuest(guest.vmid, guest.type, guest.node, guest.known_name, startup_of(guest.conf))
         return replace(
             planned,
             ha_state=checks.managed_state(self._facts, planned) or "",
-            hibernated=guest.lock == _HIBERNATED and guest.state is GuestState.STOPPED,
+            hibernated=guest.known_lock == _HIBERNATED and guest.state is GuestState.STOPPED,
             instance=(checks.instance_of(self._facts, planned) or "") if self._action is Action.REBOOT else "",
             link=held_link(self._facts, guest) if self._action is Action.START else None,
         )
@@ -213,7 +213,7 @@ class _Judge:
         if not nodes and not guest.outside and guest.vmid in self._strays:
             nodes = (self._strays[guest.vmid],)
         runs_on_owner = guest.state is GuestState.RUNNING
-        if not nodes or (runs_on_owner and (self._action.powers_off or guest.lock == "migrate")):
+        if not nodes or (runs_on_owner and (self._action.powers_off or guest.known_lock == "migrate")):
             return None
         reason = f"an instance is running on {', '.join(nodes)}, but the owner is {guest.node}"
         return Obstacle(GUEST_RUNS_ELSEWHERE, nodes[0], reason)
@@ -347,13 +347,13 @@ class _Judge:
         return None
 
     def _lock(self, guest: Guest, action: Action) -> Obstacle | None:
-        if not guest.lock or guest.lock in _PERMITTED_LOCKS.get(action, ()):
+        if not guest.known_lock or guest.known_lock in _PERMITTED_LOCKS.get(action, ()):
             return None
-        is_backed_up = action is Action.START and guest.lock == "backup"
+        is_backed_up = action is Action.START and guest.known_lock == "backup"
         if is_backed_up and self._facts.has_process(guest.vmid, on=guest.node).is_yes:
             return None  # qm start resumes the paused process of the backup.
         fix = self._fix_for_lock(guest, action)
-        return Obstacle(GUEST_IS_LOCKED, str(guest.vmid), f"the guest is locked ({guest.lock})", fix)
+        return Obstacle(GUEST_IS_LOCKED, str(guest.vmid), f"the guest is locked ({guest.known_lock})", fix)
 
     def _fix_for_lock(self, guest: Guest, action: Action) -> Fix:
         if not guest.has_running_task.is_no:

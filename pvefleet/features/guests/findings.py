@@ -155,7 +155,7 @@ def outside_guest_findings(outside: Sequence[Guest], *, for_listing: bool = Fals
 
 def _named(guest: Guest) -> str:
     state = "" if guest.state is GuestState.UNKNOWN else f", {guest.state.value}"
-    return f"{guest.vmid} {guest.name or '(no name)'}{state}"
+    return f"{guest.vmid} {guest.known_name or '(no name)'}{state}"
 
 
 def outside_owner_findings(chosen: Sequence[Guest]) -> Iterator[Finding]:

@@ -179,11 +179,11 @@ def tags_of(conf: GuestConf) -> tuple[str, ...]:
 def _candidate(guest: Guest) -> Candidate:
     return Candidate(
         vmid=guest.vmid,
-        name=guest.name,
+        name=guest.name.or_none,
         node=guest.node,
         running=_RUNNING.get(guest.state),
         tags=None if guest.conf is None else frozenset(tags_of(guest.conf)),
-        pool=guest.pool,
+        pool=guest.pool.or_none,
     )
 
 
@@ -193,7 +193,7 @@ def _row(cluster: Cluster, guest: Guest) -> ListedGuest:
     return ListedGuest(
         vmid=guest.vmid,
         type=guest.type,
-        name=guest.name,
+        name=guest.name.or_none,
         node=guest.node,
         state=state,
         detail=detail,
@@ -201,8 +201,8 @@ def _row(cluster: Cluster, guest: Guest) -> ListedGuest:
         memory_mib=memory_mib(conf) if conf else None,
         cores=_cores(guest.type, conf) if conf else None,
         tags=tags_of(conf) if conf else None,
-        pool=guest.pool,
-        lock=guest.lock,
+        pool=guest.pool.or_none,
+        lock=guest.lock.or_none,
         template=conf.get("template") == "1" if conf else None,
         ha_managed=guest.ha_managed.value,
         snapshots=len(conf.snapshots) if conf else None,

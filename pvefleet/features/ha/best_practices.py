@@ -174,7 +174,7 @@ def _pinned_guest_findings(cluster: Cluster, protected: Sequence[_StartedResourc
         fix, names = next(filter(None, (_fix_for_pinned_guest(cluster, resource) for resource in pinned)), ((), {}))
         message = f"{count(len(pinned), 'HA resource')} cannot start on another node: {_names(pinned)}"
         evidence = [
-            f"{resource.sid} {resource.guest.name or ''}".rstrip() + f": {'; '.join(resource.blockers)}"
+            f"{resource.sid} {resource.guest.known_name}".rstrip() + f": {'; '.join(resource.blockers)}"
             for resource in pinned
         ]
         vmids = [resource.guest.vmid for resource in pinned]

@@ -120,7 +120,7 @@ def predicted_moves(cluster: Cluster, before: HaModel, after: HaModel) -> tuple[
         guest_moves.append(
             GuestMove(
                 guest=guest.vmid,
-                name=guest.name or "",
+                name=guest.known_name,
                 source=outcome.source,
                 target=outcome.target if outcome.kind is OutcomeKind.MOVES else "",
                 copy_age=None,

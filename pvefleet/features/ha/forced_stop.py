@@ -28,7 +28,7 @@ def shutdown_warning(sids: Iterable[str]) -> str:
 
 def shutdown_finding(cluster: str, guests: Sequence[Guest]) -> Finding:
     """Return the finding for running *guests* whose requested state becomes ``stopped`` or ``disabled``."""
-    parts = ["HA will shut down " + ", ".join(f"{sid_of(guest)} {guest.name or ''}".rstrip() for guest in guests)]
+    parts = ["HA will shut down " + ", ".join(f"{sid_of(guest)} {guest.known_name}".rstrip() for guest in guests)]
     if any(guest.type == "qemu" for guest in guests):
         parts.append(f"HA stops a VM by force after {HA_SHUTDOWN_TIMEOUT} s")
     if any(guest.type != "qemu" for guest in guests):

@@ -187,7 +187,7 @@ class _ManageGuests(Procedure[Premise]):
             if after and after.state == STARTED and not (before and before.state == STARTED):
                 require_not_held(cluster, guest.vmid)
             if after != before:
-                changes.append(ResourceChange(sid, f"{sid} {guest.name or ''}".rstrip(), before, after))
+                changes.append(ResourceChange(sid, f"{sid} {guest.known_name}".rstrip(), before, after))
         if ha.all_support_rules is False and any(
             change.after and _failback(change.before) != _failback(change.after) for change in changes
         ):

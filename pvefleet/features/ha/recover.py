@@ -114,8 +114,8 @@ class RecoverGuest(Procedure[Premise]):
         """Yield a finding if the method shuts down a running guest, or if a lock or an import blocks the start."""
         resource = diagnose_resource(cluster, self.guest)
         guest = resource.guest
-        if self.way == RESTART and guest.lock and not guest.has_running_task.is_yes:
-            message = f"guest {guest.vmid} is locked ({guest.lock}), so HA could not start it"
+        if self.way == RESTART and guest.known_lock and not guest.has_running_task.is_yes:
+            message = f"guest {guest.vmid} is locked ({guest.known_lock}), so HA could not start it"
             yield GUEST_IS_LOCKED.finding(str(guest.vmid), message, fix=unlock_advice(cluster, guest).fix())
         if self.way != STOP:
             places = pending_imports.ha_start_places(cluster, (resource.guest.vmid,))
@@ -328,8 +328,8 @@ def is_not_running_anywhere(cluster: Cluster, *, vmid: int) -> Verdict:
 def is_guest_unlocked(cluster: Cluster, *, vmid: int) -> Verdict:
     """Check that the guest is not locked. A lock would make the start fail and put the resource in error again."""
     guest = cluster.guests_by_vmid.get(vmid)
-    if guest is None or guest.lock is None:
+    if guest is None or not guest.lock.is_read:
         return unmet(f"the configuration of guest {vmid} could not be read")
-    if guest.lock:
-        return unmet(f"guest {vmid} is locked ({guest.lock}); {unlock_advice(cluster, guest).hint}")
+    if guest.known_lock:
+        return unmet(f"guest {vmid} is locked ({guest.known_lock}); {unlock_advice(cluster, guest).hint}")
     return MET

@@ -72,7 +72,7 @@ class StuckResource:
     @property
     def label(self) -> str:
         """The label for the operator: the resource ID and the guest's name."""
-        return f"{self.sid} {self.guest.name or ''}".rstrip()
+        return f"{self.sid} {self.guest.known_name}".rstrip()
 
     @property
     def is_misplaced(self) -> bool:
@@ -208,9 +208,9 @@ def stuck_reasons(cluster: Cluster, resource: StuckResource) -> Iterator[str]:
             f"the guest's configuration is on {resource.guest.node}, but the CRM expects the guest on "
             f"{resource.crm_node}"
         )
-    if resource.guest.lock:
+    if resource.guest.known_lock:
         unlock = unlock_advice(cluster, resource.guest).hint
-        yield f"the guest is locked ({resource.guest.lock}) and cannot start; {unlock}"
+        yield f"the guest is locked ({resource.guest.known_lock}) and cannot start; {unlock}"
     if obstacle := next(start_obstacles(cluster, resource.guest), None):
         yield f"{obstacle.why}. {with_program_name(fix_text(obstacle.fix))}".rstrip(". ")
     if resource.failed_nodes:

@@ -82,7 +82,7 @@ def select_ha_resources(cluster: Cluster, view: HaModel, selector_text: str) -> 
 
 def _is_named_explicitly(guest: Guest, selector: Selector) -> bool:
     return any(
-        term.first == term.last == guest.vmid if term.kind is TermKind.RANGE else term.value == guest.name
+        term.first == term.last == guest.vmid if term.kind is TermKind.RANGE else term.value == guest.name.or_none
         for term in selector.terms
         if term.kind in (TermKind.RANGE, TermKind.NAME) and not term.excludes
     )

@@ -140,7 +140,7 @@ def _guest_outcomes(
         row = GuestForecast(
             sid=sid_of(guest),
             vmid=guest.vmid,
-            name=guest.name or "",
+            name=guest.known_name,
             under_ha=sid_of(guest) in ha.resources.or_else({}),
             source=fate.source,
             target=fate.target or None,

@@ -220,7 +220,7 @@ def _judge(
     off = (
         ()
         if options.include_stopped
-        else tuple((guest.vmid, guest.name or "") for guest in own if guest.state is GuestState.STOPPED)
+        else tuple((guest.vmid, guest.known_name) for guest in own if guest.state is GuestState.STOPPED)
     )
     ghosts = [
         NotMoved(vmid, "", "", f"the guest is running on {node} without a configuration file")
@@ -299,7 +299,7 @@ class _GuestPlanner:
             in_error = f"the HA resource is in the error state and cannot be migrated: {PROGRAM} explain HAV-E-0003"
             if outcome is None or self.options.include_stopped:
                 why = in_error if outcome is None else "HA is shutting down the guest; wait until it has stopped"
-                self.stuck.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))
+                self.stuck.append(NotMoved(guest.vmid, guest.type, guest.known_name, why))
             return
         ejected, media = self._without_media(guest)
         if guest.vmid in self.stopped:
@@ -354,13 +354,13 @@ class _GuestPlanner:
 
     def _stay(self, guest: Guest, why: str, doubts: Sequence[Doubt], settings: HaSettings | None = None) -> None:
         """Note that a guest stays. It is shut down only if that is allowed and it is known to be unable to leave."""
-        can_shut_down = guest.state is GuestState.RUNNING and not guest.lock
+        can_shut_down = guest.state is GuestState.RUNNING and not guest.known_lock
         if doubts:
-            self.undecided.append(NotMoved(guest.vmid, guest.type, guest.name or "", Fit.of(doubts).why))
+            self.undecided.append(NotMoved(guest.vmid, guest.type, guest.known_name, Fit.of(doubts).why))
         elif self.options.stop_rest and can_shut_down:
-            self.stops.append((StoppedGuest(guest.vmid, guest.type, guest.name or "", settings), why))
+            self.stops.append((StoppedGuest(guest.vmid, guest.type, guest.known_name, settings), why))
         else:
-            self.stuck.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))
+            self.stuck.append(NotMoved(guest.vmid, guest.type, guest.known_name, why))
             if can_shut_down:
                 self.stoppable.add(guest.vmid)
 

@@ -136,7 +136,7 @@ class Undrain(Procedure[UndrainPlan]):
     def plan_details(self, premise: UndrainPlan | None, cluster: Cluster) -> Details:  # noqa: ARG002
         """Return which guests come back, and why the others do not."""
         outlook = self._outlook(cluster)
-        names = {guest.vmid: guest.name or "" for guest in cluster.guests}
+        names = {guest.vmid: guest.known_name for guest in cluster.guests}
         rows = [migration_row(migration) for migration in outlook.plan.migrations]
         rows += [
             GuestMove(guest.vmid, names[guest.vmid], guest.node, self.node, None, 0, True, "", (), how="by HA")

@@ -204,7 +204,7 @@ class Destination:
         return Migration(
             vmid=guest.vmid,
             type=guest.type,
-            name=guest.name or "",
+            name=guest.known_name,
             source=guest.node,
             target=self.to,
             running=guest.state is GuestState.RUNNING,

@@ -118,8 +118,8 @@ def migration_plan(
         else:
             settled = place_guest(guest, nodes, by_ha=by_ha)
         if isinstance(settled.result, str):
-            staying.append(NotMoved(guest.vmid, guest.type, guest.name or "", settled.result))
-            is_named = {str(guest.vmid), guest.name} & named or (is_failback and selector != ALL_GUESTS)
+            staying.append(NotMoved(guest.vmid, guest.type, guest.known_name, settled.result))
+            is_named = {str(guest.vmid), guest.name.or_none} & named or (is_failback and selector != ALL_GUESTS)
             if is_named or (settled.doubts and guest.node in responding):
                 left_behind.append(staying[-1])
             continue

@@ -201,7 +201,7 @@ def _drill_node(
     """Yield the drill of each guest of *node*, and add the unread sources that it depends on to *doubts*."""
     if reason := _why_unpredictable(cluster):
         yield from (
-            GuestDrill(guest.vmid, guest.name or "", node, DrillMethod.UNKNOWN, obstacles=(reason,)) for guest in guests
+            GuestDrill(guest.vmid, guest.known_name, node, DrillMethod.UNKNOWN, obstacles=(reason,)) for guest in guests
         )
         return
     storages, now = cluster.storages_for_change.or_else({}), int(cluster_time(cluster))
@@ -217,7 +217,7 @@ def _drill_node(
     nodes = cluster.membership.peers if cluster.is_config_only else cluster.responding_nodes
     others = [target_node(cluster, other.name) for other in nodes if other.name != node]
     for guest in guests:
-        row = GuestDrill(guest.vmid, guest.name or "", node, DrillMethod.NONE)
+        row = GuestDrill(guest.vmid, guest.known_name, node, DrillMethod.NONE)
         if cluster.is_config_only and (reason := _why_storage_is_unknown(guest, storages)):
             row = replace(row, way=DrillMethod.UNKNOWN, obstacles=(reason,))
         elif guest.vmid in going:
@@ -267,7 +267,7 @@ def _without_times(view: ReplicationView, row: GuestDrill) -> GuestDrill:
 
 def _restored_row(cluster: Cluster, guest: Guest, source: BackupSource) -> GuestDrill:
     obstacles, resources = tuple(restore_obstacles(cluster, guest, source)), cluster.ha.resources.or_none
-    row = GuestDrill(guest.vmid, guest.name or "", guest.node, DrillMethod.BACKUP, obstacles=obstacles)
+    row = GuestDrill(guest.vmid, guest.known_name, guest.node, DrillMethod.BACKUP, obstacles=obstacles)
     if (backup := source.newest) is None:
         return row
     if not obstacles and resources is not None and guest.conf is not None:

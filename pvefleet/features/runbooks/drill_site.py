@@ -182,7 +182,7 @@ class _SiteDrill:
     ) -> GuestDrill:
         """Return a row with the guest's backup and its last restore test. *seconds* is the estimated restore time."""
         guest = self._guests.get(vmid)
-        name = (guest and guest.name) or (backup.config.name if backup else "")
+        name = (guest and guest.known_name) or (backup.config.name if backup else "")
         row = GuestDrill(vmid, name, guest.node if guest else "", way, recovery_seconds=seconds)
         if backup:
             row = self._with_backup(row, backup.volid, backup.taken)

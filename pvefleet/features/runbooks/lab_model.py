@@ -129,7 +129,11 @@ def _create_guest_command(guest: Guest, storages: Mapping[str, Storage]) -> str:
     """Return the shell command that creates a guest, and starts it unless it is known to be stopped or a template."""
     container, options = guest.type == "lxc", guest.conf.options if guest.conf else ()
     argv = ["pct", "create", str(guest.vmid), _TEMPLATE] if container else ["qm", "create", str(guest.vmid)]
-    argv += ["--memory", "64", *(("--hostname" if container else "--name", guest.name) if guest.name else ())]
+    argv += [
+        "--memory",
+        "64",
+        *(("--hostname" if container else "--name", guest.known_name) if guest.known_name else ()),
+    ]
     for key, value in options:
         storage = value.partition(":")[0]
         if key in _COPIED_OPTIONS or key == "template":

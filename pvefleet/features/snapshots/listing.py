@@ -84,10 +84,10 @@ def guest_snapshots(guest: Guest, now: int, sizes: Mapping[str, int]) -> GuestSn
     return GuestSnapshots(
         vmid=guest.vmid,
         type=guest.type,
-        name=guest.name,
+        name=guest.name.or_none,
         node=guest.node,
         config_from=guest.config_from if conf else "",
-        lock=guest.lock,
+        lock=guest.lock.or_none,
         current_parent=_current_parent(conf) if conf else None,
         snapshots=tuple(
             _listed(guest, snapshot, depth, parent, now, sizes) for snapshot, depth, parent in walk_snapshot_tree(conf)

@@ -233,7 +233,7 @@ class RollbackGuest(Procedure[Premise]):
         points = references.rollback_points(cluster, guest.node, snapshot_datasets(cluster, snapshot), self.snapshot)
         promises = _promises(cluster, promise, wanted)
         # Snapshots cannot be deleted while the guest has that lock, and the guest must stay locked until the rollback.
-        repeats = guest.lock == _LOCK and not newer.configured
+        repeats = guest.known_lock == _LOCK and not newer.configured
         stops_first = deleting.state is not guest.state
         stays_stopped = guest.state is GuestState.RUNNING and any(not promised.running for promised in promises)
         return Premise(

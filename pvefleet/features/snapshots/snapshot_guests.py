@@ -55,10 +55,10 @@ def selection_findings(cluster: Cluster, chosen: SelectedGuests) -> Iterator[Fin
             f"cannot be changed now: {_ids(stuck)}",
             evidence,
         )
-    locked = [guest for guest in chosen.guests if guest.lock and guest.node not in unwritable]
-    stale = {guest.vmid: guest.lock for guest in locked if guest.has_running_task.is_no}
-    held = {guest.vmid: guest.lock for guest in locked if guest.vmid not in stale}
-    first = next((guest for guest in locked if guest.vmid in stale and guest.lock != HIBERNATED), None)
+    locked = [guest for guest in chosen.guests if guest.known_lock and guest.node not in unwritable]
+    stale = {guest.vmid: guest.known_lock for guest in locked if guest.has_running_task.is_no}
+    held = {guest.vmid: guest.known_lock for guest in locked if guest.vmid not in stale}
+    first = next((guest for guest in locked if guest.vmid in stale and guest.known_lock != HIBERNATED), None)
     fix: Fix = (pvefleet_step("Resume each hibernated VM", TaskCall("guest.resume {guests}")),)
     if first:
         fix = unlock_advice(cluster, first).fix("unlock each guest that is not hibernated (lock: suspended)")

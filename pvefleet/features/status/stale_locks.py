@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from pvefleet.core.finding import Finding
 from pvefleet.facts.guests.listing import LockedGuest
+from pvefleet.facts.observation import Seen
 from pvefleet.features.guests.backup.restore_tests import active_test
 from pvefleet.features.guests.locks.findings import lock_findings
 from pvefleet.features.guests.locks.kinds import HIBERNATED
@@ -40,7 +41,7 @@ def suspected_locks(cluster: Cluster) -> frozenset[Lock]:
     """Return the locks that no task seems to hold. If there are any, ``cluster.status`` polls again."""
     latest = cluster.answers(lambda node: node.guest_states.map(lambda states: states.latest_tasks))
     return frozenset(
-        (guest.vmid, guest.lock, latest.get(guest.node, {}).get(str(guest.vmid))) for guest in _suspects(cluster)
+        (guest.vmid, guest.known_lock, latest.get(guest.node, {}).get(str(guest.vmid))) for guest in _suspects(cluster)
     )
 
 
@@ -92,14 +93,14 @@ def _idle_guest(node: ClusterNode, locked: LockedGuest, *, ha_managed: Maybe) ->
         vmid=locked.vmid,
         type=locked.type,
         node=node.name,
-        name=None,
+        name=Seen.derived("the names of the guests", None),
         state=state,
         detail=state.value,
         conf=locked.conf,
         problem="",
         config_from=node.name,
         config_missing=False,
-        pool=None,
+        pool=Seen.derived("the resource pools", None),
         ha_managed=ha_managed,
         has_running_task=Maybe.NO,
         owner_down=False,

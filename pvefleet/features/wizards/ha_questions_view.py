@@ -32,7 +32,7 @@ class HaPrompter(Prompter):
         ha_ids = {guest.vmid for guest in managed}
         for guest in guests:
             marker = ", HA" if guest.vmid in ha_ids else ""
-            line = f"  {guest.vmid} {guest.name or ''} ({guest.node}, {guest.state}{marker})"
+            line = f"  {guest.vmid} {guest.known_name} ({guest.node}, {guest.state}{marker})"
             console(sys.stderr).print(one_line(line), markup=False, highlight=False)
         console(sys.stderr).print()
 

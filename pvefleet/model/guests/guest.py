@@ -7,6 +7,7 @@ from enum import StrEnum
 
 from parsers.guest_conf import GuestConf
 from pvefleet.facts.guests.machine_states import is_onboot
+from pvefleet.facts.observation import Seen
 from pvefleet.model.maybe import Maybe
 from pvefleet.model.nodes.standing import Standing
 from pvefleet.model.replicas.volumes import split_properties
@@ -30,13 +31,13 @@ class Guest:
     Attributes:
         type: ``qemu`` or ``lxc``.
         node: the node that owns the guest, by its name in hosts.toml.
-        name: empty if the guest has no name, None if the name is unknown.
+        name: empty if the guest has no name.
         state, detail: the guest's state according to its owner, and Proxmox VE's own term for that state.
-        conf: the guest's configuration; None if it was not read or could not be parsed.
+        conf: the guest's configuration. Every guest has one, so None means that it was not read or parsed.
         problem: the parse error of the configuration; empty if it was parsed or if there was none to read.
         config_from: the node from which the configuration was read; empty if it was not read.
         config_missing: if there is no configuration, whether its directory was read and the file was missing.
-        pool: empty if the guest is in no pool, None if that is unknown.
+        pool: empty if the guest is in no pool.
         ha_managed: whether the guest is an HA resource.
         has_running_task: whether a task is running on the guest.
         owner_down: whether the owner is missing from the membership of every responding node.
@@ -47,14 +48,14 @@ class Guest:
     vmid: int
     type: str
     node: str
-    name: str | None
+    name: Seen[str]
     state: GuestState
     detail: str
     conf: GuestConf | None
     problem: str
     config_from: str
     config_missing: bool
-    pool: str | None
+    pool: Seen[str]
     ha_managed: Maybe
     has_running_task: Maybe
     owner_down: bool
@@ -62,9 +63,19 @@ class Guest:
     config_changed_at: int = 0
 
     @property
-    def lock(self) -> str | None:
-        """The guest's lock; empty if it is not locked, None if its configuration was not read."""
-        return None if self.conf is None else self.conf.get("lock") or ""
+    def known_name(self) -> str:
+        """The guest's name for a message; empty if it has none, or if the name is unknown."""
+        return self.name.or_else("")
+
+    @property
+    def lock(self) -> Seen[str]:
+        """The guest's lock; empty if it is not locked."""
+        return Seen.derived(f"the configuration of guest {self.vmid}", self.known_lock if self.conf else None)
+
+    @property
+    def known_lock(self) -> str:
+        """The guest's lock; empty unless the guest is known to be locked."""
+        return (self.conf.get("lock") or "") if self.conf else ""
 
     @property
     def is_template(self) -> bool:

@@ -18,6 +18,7 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS, ConfigFile
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.guests.tasks import CONSOLE_TASKS
+from pvefleet.facts.observation import Seen
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.guests.guest import Dispute, Guest, GuestInventory, GuestState
 from pvefleet.model.guests.outside import merge_standalone_nodes, with_outside_nodes
@@ -205,14 +206,14 @@ class _Resolver:
             vmid=vmid,
             type=kind,
             node=node,
-            name=name,
+            name=Seen.derived("the names of the guests", name),
             state=_STATES.get(status, GuestState.OTHER) if status else GuestState.UNKNOWN,
             detail=status,
             conf=conf,
             problem=copy.file.problem if copy else "",
             config_from=copy.reader if copy else "",
             config_missing=copy is None and (self._everything or node in self._looked),
-            pool=None if self._pools is None else self._pool_of.get(vmid, ""),
+            pool=Seen.derived("the resource pools", None if self._pools is None else self._pool_of.get(vmid, "")),
             ha_managed=Maybe.UNKNOWN if self._ha is None else Maybe(vmid in self._ha),
             has_running_task=self._tasks.has_task(vmid, node, conf),
             owner_down=node in self._down,

@@ -44,7 +44,7 @@ def missing_guests(cluster: Cluster, node: ClusterNode) -> tuple[tuple[MissingGu
     if node.name in choice.unknown:
         return None, f"{node.name}: {choice.unknown[node.name]}"
     missing = tuple(
-        MissingGuest(guest.vmid, guest.type, guest.name or "", guest.node, guest.ha_managed.value)
+        MissingGuest(guest.vmid, guest.type, guest.known_name, guest.node, guest.ha_managed.value)
         for guest in own
         if guest.vmid in choice.vmids
     )

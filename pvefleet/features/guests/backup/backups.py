@@ -159,7 +159,7 @@ def _coverage(cluster: Cluster, readers: Sequence[ClusterNode], guests: Sequence
     storages = cluster.storages.or_else({})
 
     def coverage_of(guest: Guest) -> Coverage:
-        selecting = [*by_member.get(guest.vmid, ()), *by_member.get(guest.pool or "", ())]
+        selecting = [*by_member.get(guest.vmid, ()), *by_member.get(guest.pool.or_else(""), ())]
         selecting += (job for job in for_all if guest.vmid not in job.excluded)
         owner = names.in_cluster(guest.node)
         scheduled = {job: _storage_problem(job, owner, storages) for job in selecting if _runs_on(job, owner)}

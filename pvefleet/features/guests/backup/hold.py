@@ -290,7 +290,6 @@ def _get_onboot(cluster: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict
     if held is None:
         return _UNREAD
     for vmid in vmids:
-        conf = guests[vmid].conf if vmid in guests else None
-        if not ((vmid in held and held[vmid].onboot) or (conf and conf.get("onboot") == "1")):
+        if not ((vmid in held and held[vmid].onboot) or (vmid in guests and guests[vmid].starts_at_boot.is_yes)):
             return unmet(f"neither guest {vmid} nor its hold has onboot")
     return MET

@@ -137,7 +137,7 @@ class SiteGuests:
             nodes, starts = tuple(running.get(guest.vmid, ())), guest.vmid in by_ha or guest.starts_at_boot.is_yes
             self.by_vmid[guest.vmid] = SiteGuest(
                 guest.vmid,
-                guest.name or "",
+                guest.known_name,
                 identity,
                 nodes,
                 starts,
@@ -209,7 +209,7 @@ def takeover_of(cluster: Cluster, guest: Guest) -> Takeover | None:
         return record
     identity = guest_identity(guest.type, guest.conf)
     # pct set gives a network device a new MAC address unless the operator repeats the old one.
-    has_same_name = guest.type == "lxc" and bool(record.name) and record.name == guest.name
+    has_same_name = guest.type == "lxc" and bool(record.name) and record.name == guest.name.or_none
     return record if has_same_name or set(record.identity) & set(identity) else None
 
 
@@ -235,8 +235,8 @@ def link_of(cluster: Cluster, guest: Guest) -> SiteLink | None:
         return None
     identity = guest_identity(guest.type, guest.conf) if guest.conf else ()
     if record and record.source == site:
-        return SiteLink(site, record.source_vmid, tuple(dict.fromkeys((*record.identity, *identity))), guest.name or "")
-    return SiteLink(site, guest.vmid, identity, guest.name or "")
+        return SiteLink(site, record.source_vmid, tuple(dict.fromkeys((*record.identity, *identity))), guest.known_name)
+    return SiteLink(site, guest.vmid, identity, guest.known_name)
 
 
 def unknown_site_finding(site: str) -> Finding:

@@ -34,7 +34,7 @@ def lock_findings(cluster: Cluster, guest: Guest) -> Iterator[Finding]:
         return
     incomplete = [snapshot for snapshot in guest.conf.snapshots if snapshot.snapstate] if guest.conf else []
     # With an incomplete snapshot, the snapshot is the cause, and its finding mentions the lock.
-    if guest.lock and guest.lock != HIBERNATED and not (guest.lock in _SNAPSHOT_LOCKS and incomplete):
+    if guest.known_lock and guest.known_lock != HIBERNATED and not (guest.known_lock in _SNAPSHOT_LOCKS and incomplete):
         yield _lock_finding(with_advice_facts(cluster), guest)
     for snapshot in incomplete:
         yield _snapshot_finding(with_advice_facts(cluster), guest, snapshot)
@@ -42,9 +42,11 @@ def lock_findings(cluster: Cluster, guest: Guest) -> Iterator[Finding]:
 
 def _lock_finding(cluster: Cluster, guest: Guest) -> Finding:
     if guest.has_running_task.is_unknown and not guest.owner_down:
-        message = f"guest {guest.vmid} is locked ({guest.lock}), and it is unknown whether the task is still running"
+        message = (
+            f"guest {guest.vmid} is locked ({guest.known_lock}), and it is unknown whether the task is still running"
+        )
         return LOCK_MAY_BE_IN_USE.finding(str(guest.vmid), message, node=guest.node)
-    message = f"guest {guest.vmid} is locked ({guest.lock}), but {_why_stale(guest)}"
+    message = f"guest {guest.vmid} is locked ({guest.known_lock}), but {_why_stale(guest)}"
     advice = unlock_advice(cluster, guest)
     if not needs_rollback(guest):
         fix = advice.fix(_UNLOCK) + _then_start(cluster, guest)
@@ -70,7 +72,7 @@ def _repeat_rollback(cluster: Cluster, guest: Guest) -> NextStep:
 
 def _snapshot_finding(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -> Finding:
     subject = f"{guest.vmid}/{snapshot.name}"
-    evidence = [f"snapstate: {snapshot.snapstate}", *([f"lock: {guest.lock}"] if guest.lock else [])]
+    evidence = [f"snapstate: {snapshot.snapstate}", *([f"lock: {guest.known_lock}"] if guest.known_lock else [])]
     if guest.has_running_task.is_unknown and not guest.owner_down:
         message = f"snapshot {snapshot.name} of guest {guest.vmid} is incomplete; its task may still be running"
         return SNAPSHOT_MAY_BE_INCOMPLETE.finding(
@@ -81,7 +83,7 @@ def _snapshot_finding(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -
     fix: Fix = (
         pvefleet_step("Delete the snapshot (the command first checks that no task is using the guest)", command),
     )
-    if guest.lock:
+    if guest.known_lock:
         fix = (*unlock_advice(cluster, guest).fix(_UNLOCK), pvefleet_step("Then delete the snapshot", command))
     elif guest.owner_down:
         fix = (pvefleet_step("delete the snapshot", command, condition=f"When {guest.node} is back online"),)
@@ -104,7 +106,7 @@ def _then_start(cluster: Cluster, guest: Guest) -> Fix:
     processes = node.guest_processes.or_none
     if not node.responded or (processes and guest.vmid in processes.running) or not _starts_at_boot(cluster, guest):
         return ()
-    if guest.lock in ("", HIBERNATED, *UNFINISHED) or needs_rollback(guest):
+    if guest.lock.or_none in ("", HIBERNATED, *UNFINISHED) or needs_rollback(guest):
         return ()
     condition = "Unless the onboot guest was stopped on purpose"
     if processes is None:

@@ -63,7 +63,7 @@ def possible_task_nodes(cluster: Cluster, owner: str) -> list[str]:
 
 def needs_rollback(guest: Guest) -> bool:
     """Return whether a rollback of the guest was interrupted and can be repeated."""
-    return guest.lock == "rollback" and bool(guest.conf and guest.conf.snapshots)
+    return guest.known_lock == "rollback" and bool(guest.conf and guest.conf.snapshots)
 
 
 def unlock_advice(cluster: Cluster, guest: Guest) -> UnlockAdvice:
@@ -71,7 +71,7 @@ def unlock_advice(cluster: Cluster, guest: Guest) -> UnlockAdvice:
     read = {node.name for node in cluster.responding_nodes if running_tasks(node) is not None}
     unread = [name for name in possible_task_nodes(cluster, guest.node) if name not in read]
     unlock = TaskCall("guest.unlock", guest.vmid)
-    owner_suffices = guest.lock in LOCAL_LOCKS
+    owner_suffices = guest.known_lock in LOCAL_LOCKS
     missing = [name for name in unread if name == guest.node or not owner_suffices]
     down = {node.name for node in cluster.nodes if not node.responded}.intersection(offline_nodes(cluster))
     if missing and guest.node not in missing and down.issuperset(missing):
@@ -87,7 +87,7 @@ def unlock_advice(cluster: Cluster, guest: Guest) -> UnlockAdvice:
         condition = f"{', '.join(missing)} {'is' if len(missing) == 1 else 'are'} {state}"
     elif not is_pmxcfs_writable(cluster, node=guest.node).met:
         condition = f"/etc/pve on {guest.node} is writable again"
-    if guest.lock == "rollback":
+    if guest.known_lock == "rollback":
         reason = "will repeat the rollback" if needs_rollback(guest) else "no snapshot to roll back to"
         unlock = unlock.accepting(ROLLBACK_INTERRUPTED, reason)
     return UnlockAdvice(unlock, condition, first)

@@ -119,7 +119,7 @@ def can_migrate(
     if guest.type == "qemu":
         reasons += _device_reasons(migrating, target, by_ha=by_ha)
     # pvefleet removes such images before its own migrations. A migration in progress has just copied its image.
-    if by_ha and not (guest.lock or guest.has_running_task.is_yes):
+    if by_ha and not (guest.known_lock or guest.has_running_task.is_yes):
         reasons += old_image_obstacles(cluster, guest, node)
     if (here := node_storages(cluster, guest.node)) and (there := node_storages(cluster, node)):
         reasons += volume_reasons(migrating, (here, there), target)

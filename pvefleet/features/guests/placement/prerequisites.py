@@ -70,7 +70,7 @@ def migration_obstacles(
         yield with_remedy(cluster, guest, target, obstacle)
     if guest.conf and (job := migrating_guest(cluster, guest, target, live=live).job):
         yield from replication_obstacles(cluster, JobPlace(job, guest.node, target))
-    if guest.ha_managed.is_yes and (guest.lock or guest.has_running_task.is_yes):
+    if guest.ha_managed.is_yes and (guest.known_lock or guest.has_running_task.is_yes):
         # HA has started its next attempt, so can_migrate() has left these out.
         yield from old_image_obstacles(cluster, guest, target)
 
@@ -126,8 +126,8 @@ def backup_obstacles(cluster: Cluster, guest: Guest, storage: str, error: str) -
     """Yield why every backup to *storage*, which is empty if unknown, fails as the last one did with *error*."""
     if storage and (storages := node_storages(cluster, guest.node)) and storage in storages.defined:
         yield from filter(None, (storages.obstacle("the backup", storage, "backup"),))
-    if guest.lock and guest.has_running_task.is_no:
-        yield with_remedy(cluster, guest, guest.node, Obstacle(f"the guest is locked ({guest.lock})", Need.LOCK))
+    if guest.known_lock and guest.has_running_task.is_no:
+        yield with_remedy(cluster, guest, guest.node, Obstacle(f"the guest is locked ({guest.known_lock})", Need.LOCK))
     yield from volume_obstacles(cluster, guest)
     if guest.type == "lxc":
         skipped = disks_outside_backup(guest)

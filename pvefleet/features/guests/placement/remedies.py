@@ -193,7 +193,7 @@ def _common_cpu_type(cluster: Cluster, *nodes: str) -> str:
 
 
 def _lock_remedy(cluster: Cluster, guest: Guest) -> Fix:
-    if guest.lock == HIBERNATED:
+    if guest.known_lock == HIBERNATED:
         return (pvefleet_step("Resume {guests}, which is hibernated", TaskCall("guest.resume", guest.vmid)),)
     if guest.has_running_task.is_yes:
         return (

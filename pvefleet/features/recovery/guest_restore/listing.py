@@ -74,7 +74,7 @@ def backup_list(
         backups = tuple(_listed_backup(point, now) for point in points)
         shown.append(points)
         if guest := existing.get(vmid):
-            guests.append(GuestBackups(vmid, guest.type, guest.name, guest.node, False, backups))
+            guests.append(GuestBackups(vmid, guest.type, guest.name.or_none, guest.node, False, backups))
         elif backups:
             name = _deleted_name(everywhere, configs.get(vmid))
             guests.append(GuestBackups(vmid, backups[0].type, name, "", True if inventory.known else None, backups))

@@ -210,7 +210,7 @@ def disabled_backup_jobs_findings(cluster: Cluster, held: Sequence[Guest]) -> It
     """Yield a finding for each backup job that holding these guests disables for all its other guests too."""
     for job in Seen.first_read("the backup jobs", (node.backup_jobs for node in cluster.deciding_nodes)).or_else(()):
         if job.pool:
-            included = [guest.vmid for guest in held if guest.pool == job.pool]
+            included = [guest.vmid for guest in held if guest.pool.or_none == job.pool]
         elif job.id.startswith("vzdump.cron:"):
             vmids = (guest.vmid for guest in held)
             included = [vmid for vmid in vmids if (vmid in job.vmids if job.vmids else vmid not in job.excluded)]

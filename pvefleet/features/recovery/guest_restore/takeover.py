@@ -124,7 +124,7 @@ def own_instance(cluster: Cluster, backup: ChosenBackup, guests: Mapping[int, Gu
     vmids += [
         vmid
         for vmid, guest in held.items()
-        if guest.site == link.site and vmid not in records and vmid in guests and guests[vmid].name == link.name
+        if guest.site == link.site and vmid not in records and vmid in guests and guests[vmid].name.or_none == link.name
     ]
     return next((guests[vmid] for vmid in vmids if _is_same_guest(backup, guests.get(vmid))), existing)
 
@@ -157,7 +157,9 @@ def collision_finding(
         message = f"{prefix}: the same guest exists on {existing.node}, and is not held for {backup.site}"
         return VMID_COLLISION.finding(str(vmid), message, fix=_HOLD_FIRST, here=cluster.name, site=backup.site)
     evidence = (
-        [f"name in the backup: {backup.config.name or 'none'}; here: {existing.name or 'none'}"] if existing else []
+        [f"name in the backup: {backup.config.name or 'none'}; here: {existing.known_name or 'none'}"]
+        if existing
+        else []
     )
     # The offset keeps the suggestions for several guests apart, and away from the other cluster's VMIDs.
     unused = next(new for new in count(vmid + _VMID_OFFSET, _VMID_OFFSET) if not originals.use_of_vmid(cluster, new))
