@@ -87,7 +87,7 @@ class ChangeOptions:
 class ProcedureWithFacts:
     """A procedure with the facts from which its options were derived, so that planning needs no second poll.
 
-    The facts must be fresh and include all sections that the procedure reads. They cover only the nodes that it
+    The facts must be fresh and include the procedure's first poll. They cover only the nodes that it
     involves.
     """
 

@@ -69,6 +69,11 @@ def poll_for(poll: Callable[[Reads], Cluster], questions: Sequence[Question], re
     return poll_until_complete(poll, reads, lambda cluster: reads_of(questions, cluster))
 
 
+def serving_from_one_poll(poll: Callable[[Reads], Cluster], expected: Reads) -> Callable[[Reads], Cluster]:
+    """Return the cached *poll* so that all requests for parts of *expected* get one poll of the whole."""
+    return lambda reads: poll(reads if missing_from(expected, reads) else expected)
+
+
 @dataclass(frozen=True, slots=True)
 class Demand:
     """The questions of a step for one poll: those about its goal, and if *before_action*, its pre-checks too."""

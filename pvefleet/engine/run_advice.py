@@ -35,7 +35,7 @@ from pvefleet.facts.section import Reads
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import first_unmet
 
-_MAX_DIAGNOSED = 5
+MAX_DIAGNOSED = 5
 _FAILED_AGAIN = remark("this has failed more than once, so another attempt alone is unlikely to help")
 _AFTER_FIX = "After you have fixed the cause"
 
@@ -50,7 +50,7 @@ def diagnose(lanes: Sequence[Lane], outcome: Outcome[Any]) -> Fix:
 
 def find_causes(failed: Sequence[Step], observe: Callable[[Reads], Cluster]) -> dict[str, Fix]:
     """Return the cause and the fix of each of the first *failed* steps that has a known cause, by step ID."""
-    diagnoses = [(step.id, step.diagnosis) for step in failed if step.diagnosis][:_MAX_DIAGNOSED]
+    diagnoses = [(step.id, step.diagnosis) for step in failed if step.diagnosis][:MAX_DIAGNOSED]
     if not diagnoses:
         return {}
     cluster = poll_for(observe, [diagnosis.find for _, diagnosis in diagnoses])

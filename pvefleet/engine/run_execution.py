@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import cache
 from typing import Any
@@ -17,13 +17,14 @@ from pvefleet.engine import (
     reverts,
 )
 from pvefleet.engine.blockers import with_blocker_advice
+from pvefleet.engine.demands import reads_of, serving_from_one_poll
 from pvefleet.engine.identity_gates import with_identity_gates
 from pvefleet.engine.journal import TAKEN, Entry, step_history, taken_by, with_leftovers
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.object_states import Observation
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import CLOSED, RunEvent, RunReport, RunState
-from pvefleet.engine.run_advice import find_leftovers, without_repetition
+from pvefleet.engine.run_advice import MAX_DIAGNOSED, find_leftovers, without_repetition
 from pvefleet.engine.run_report import (
     build_run_report,
     leaves_nothing,
@@ -33,6 +34,8 @@ from pvefleet.engine.run_report import (
 from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.state_machine import History, Phase, Stopped
 from pvefleet.facts.observation import Unread
+from pvefleet.facts.section import Reads
+from pvefleet.model.cluster import Cluster
 
 _STATES = {Phase.STUCK: RunState.STUCK, Phase.REFUSED: RunState.STOPPED, Phase.PAUSED: RunState.PAUSED}
 """The state of a run by the phase in which a lane stopped, worst first."""
@@ -68,7 +71,7 @@ def execute_run(
         )
     )
     # Only the report polls through this cache, after the last step has ended.
-    observe = cache(site.observe)
+    observe: Callable[[Reads], Cluster] = cache(site.observe)
     try:
         with journal_copies.mark_active(site.runs_dir, run):
             if not scheduler.entries:
@@ -100,6 +103,10 @@ def execute_run(
         for name in sorted(scheduler.incomplete_copies.difference(powered_off))
     ]
     try:
+        diagnoses = [stop.step.diagnosis.find for stop in stops if stop.phase is Phase.STUCK and stop.step.diagnosis]
+        if diagnoses:
+            # A node may have died, and would then delay each poll.
+            observe = serving_from_one_poll(observe, reads_of(diagnoses[:MAX_DIAGNOSED], scheduler.forecast.first))
         if any(stop.phase is Phase.STUCK for stop in stops):
             site.examine_failures(scheduler, stops, observe)
         entries = (*past, *scheduler.entries)

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from functools import cached_property
+from functools import cache, cached_property
 
 import pytest
 
-from pvefleet.engine.demands import missing_from, poll_for, reads_of
+from pvefleet.core.errors import Refused
+from pvefleet.engine.demands import decide, missing_from, poll_for, reads_of, serving_from_one_poll
 from pvefleet.facts.base import BASE, NO_BASE, QUORUM
 from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.listing import GUESTS
@@ -82,3 +83,26 @@ def test_a_login_is_tested_only_for_the_node_that_a_check_names(world):
 )
 def test_a_section_provides_its_subsets_but_a_subset_does_not_provide_the_section(polled, asked, is_missing):
     assert bool(missing_from(frozenset(polled), frozenset({asked}))) is is_missing
+
+
+def test_requests_for_parts_of_an_expected_poll_cost_one_poll(world):
+    poll = cache(lambda reads: world.facts(BASE, *reads))
+
+    poll_for(serving_from_one_poll(poll, frozenset({GUESTS, HA})), [watchdog_if_guests_are_known])
+
+    assert poll.cache_info().misses == 1
+
+
+def test_a_refusal_counts_only_if_the_poll_had_everything_that_was_asked(world):
+    def refuse_without_ha(cluster):
+        if not cluster.node("pve02").watchdog.is_read:
+            raise Refused("no watchdog")
+        return "planned"
+
+    def poll(reads):
+        return world.facts(BASE, *reads)
+
+    assert decide(refuse_without_ha, poll(frozenset()), frozenset(), poll) == "planned"
+    world.kill("pve02")
+    with pytest.raises(Refused, match="no watchdog"):
+        decide(refuse_without_ha, poll(frozenset()), frozenset(), poll)

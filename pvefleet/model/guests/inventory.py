@@ -59,7 +59,7 @@ class _ConfigCopy:
 
 @cached_per_facts
 def guest_inventory(facts: ClusterFacts) -> GuestInventory:
-    """Return the inventory. *facts* must hold GUEST_CONFIGS, and also GUESTS if run states are needed."""
+    """Return each guest once, and the disputes between the nodes."""
     members, strangers = membership(facts), hosts_outside_cluster(facts)
     cluster = _Resolver(
         facts, [node for node in facts.responding_nodes if node.name not in strangers], members

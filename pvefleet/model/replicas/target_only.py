@@ -111,7 +111,7 @@ class Pool:
 
 @cached_per_facts
 def pool_of(facts: ClusterFacts, node: str) -> Pool | None:
-    """Return the contents of a node's ZFS pools, or None if they were not read. *facts* must hold ZFS."""
+    """Return the contents of a node's ZFS pools, or None if they were not read."""
     member = facts.responding_node(node)
     seen = member.get(ZFS) if member else None
     return read_pool(member, seen) if member and seen else None
@@ -178,7 +178,7 @@ def target_only_data(facts: ClusterFacts, job: str, *, source: str, target: str)
     """Return, for each volume, what a run of *job* from *source* to *target* would destroy.
 
     Return None (unknown) if the guest's configuration, storage.cfg or a pool was not read, or if the pool is
-    unavailable. *facts* must hold REPLICATION, GUEST_CONFIGS and ZFS, and should hold REPLICA_FILES.
+    unavailable.
     """
     source_pool, target_pool = pool_of(facts, source), pool_of(facts, target)
     if source_pool is None or target_pool is None:

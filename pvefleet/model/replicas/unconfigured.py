@@ -21,7 +21,7 @@ from pvefleet.model.replicas.volumes import dataset_of, replicated_volumes
 def unconfigured_disk_finding(facts: ClusterFacts, vmid: int, target: str) -> Finding | None:
     """Return a finding if replication would delete a disk of the guest after its migration to *target*.
 
-    *facts* must hold REPLICATION_CONFIG, GUEST_CONFIGS and ZFS. The callers report the sources that were not read.
+    The callers report the sources that were not read.
     """
     view = replication_view(facts)
     job, conf, owner = job_to(view, vmid, target), view.configs.get(vmid), view.node_of(vmid)

@@ -83,7 +83,7 @@ def job_to(view: ReplicationView, vmid: int, node: str) -> ReplicationJob | None
 
 
 def data_at_stake(facts: ClusterFacts, vmid: int, node: str) -> DataAtStake | None:
-    """Return what a replication of the guest to *node* would destroy, or None. *facts* must hold READS."""
+    """Return what a replication of the guest to *node* would destroy, or None."""
     view = replication_view(facts)
     if view.file is None or not view.guests.is_read:
         why = "replication.cfg or the guest list could not be read"
