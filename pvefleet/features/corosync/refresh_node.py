@@ -23,6 +23,8 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.pve.ha import HA
@@ -150,7 +152,9 @@ class RefreshNode(Procedure[RefreshPremise]):
     """Copy the cluster's corosync.conf to a node and start corosync on it."""
 
     name: ClassVar[str] = "cluster.refresh-node"
-    reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, COROSYNC_START, HEALTH, FALLBACK, REPLICATION, HA})
+    reads: ClassVar[frozenset[Section]] = frozenset(
+        {COROSYNC, COROSYNC_START, HEALTH, FALLBACK, REPLICATION, HA, GUESTS, MACHINE_STATES}
+    )
     traits = Traits(keeps_backup=True, members_only=True, next_task="cluster.status", edits_cluster_files=False)
 
     node: str

@@ -22,6 +22,7 @@ from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.facts.agent import alerts, black_box
 from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.detached import TASKS, UNIT
@@ -114,7 +115,7 @@ class ResetNode(Procedure[ResetPremise]):
     """
 
     name: ClassVar[str] = "cluster.reset"
-    reads: ClassVar[Reads] = _READS | RemoveNode.reads | kept_guests.READS
+    reads: ClassVar[Reads] = _READS | RemoveNode.reads | kept_guests.READS | {MACHINE_STATES}
     traits = Traits(keeps_backup=True, edits_cluster_files=False)
 
     node: str

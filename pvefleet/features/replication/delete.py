@@ -13,6 +13,7 @@ from pvefleet.core.formatting import size
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
+from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
@@ -56,7 +57,7 @@ class DeleteJob(Procedure[DeleteJobPremise]):
     """Remove a replication job. *how* determines what happens to its replica."""
 
     name: ClassVar[str] = "replication.delete"
-    reads: ClassVar[frozenset[Section]] = REPLICA_READS | {HA}
+    reads: ClassVar[frozenset[Section]] = REPLICA_READS | {HA, BLACK_BOX}
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     job: str

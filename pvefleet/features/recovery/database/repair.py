@@ -25,6 +25,7 @@ from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.database.tree_program import guest_owners, replacement_version
 from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE
@@ -105,7 +106,7 @@ class RepairDatabase(Procedure[RepairPremise]):
     """
 
     name: ClassVar[str] = "node.repair-db"
-    reads: ClassVar[frozenset[Section]] = _STEP_READS | {EVIDENCE, GUESTS, HA, REPLICATION}
+    reads: ClassVar[frozenset[Section]] = _STEP_READS | {EVIDENCE, GUESTS, HA, REPLICATION, MACHINE_STATES}
     traits = Traits(next_task="cluster.status", edits_cluster_files=False)
 
     node: str
