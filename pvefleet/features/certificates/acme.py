@@ -30,7 +30,6 @@ from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.runs import detached_tasks as tasks
 
-_READS = frozenset({ACME})
 _COMMAND_TIMEOUT = 120.0
 _STEP_TIMEOUT = 10.0
 _DATA = "the DNS plugin's API data"
@@ -73,10 +72,7 @@ class AcmeNode:
 def _choose_node(cluster: Cluster) -> AcmeNode:
     """Return the first node that can write /etc/pve and whose ACME files were read."""
     for node in cluster.responding_nodes:
-        if (
-            cluster_health.is_pmxcfs_writable(cluster, node=node.name).met
-            and acme.acme_config(cluster, node.name) is not None
-        ):
+        if cluster_health.is_pmxcfs_writable(cluster, node=node.name).met and node[ACME].is_read:
             return AcmeNode(node.name)
     raise Refused("no node has a writable /etc/pve and a readable ACME configuration")
 
@@ -91,7 +87,7 @@ class RegisterAcmeAccount(Procedure[AcmeNode]):
     """
 
     name: ClassVar[str] = "cluster.acme-register"
-    reads: ClassVar[frozenset[Section]] = _READS
+    reads: ClassVar[frozenset[Section]] = frozenset({ACME})
     traits = Traits(members_only=True, status_task="cluster.acme-status", next_task="cluster.acme-status")
 
     account: str
@@ -110,9 +106,9 @@ class RegisterAcmeAccount(Procedure[AcmeNode]):
     def premise(self, cluster: Cluster) -> AcmeNode:
         """Choose the node that registers the account. Refuse if the account name is taken."""
         chosen = _choose_node(cluster)
-        config = acme.acme_config(cluster, chosen.node)
-        if config and self.account in config.accounts:
-            raise Refused(f"ACME account {self.account} already exists (directory: {config.accounts[self.account]})")
+        accounts = cluster.node(chosen.node)[ACME].value.accounts
+        if self.account in accounts:
+            raise Refused(f"ACME account {self.account} already exists (directory: {accounts[self.account]})")
         return chosen
 
     def lanes(self, premise: AcmeNode) -> Iterator[Lane]:
@@ -147,7 +143,7 @@ class AddAcmePlugin(Procedure[AcmeNode]):
     """
 
     name: ClassVar[str] = "cluster.acme-plugin"
-    reads: ClassVar[frozenset[Section]] = _READS
+    reads: ClassVar[frozenset[Section]] = frozenset({ACME})
     traits = Traits(members_only=True, status_task="cluster.acme-status", next_task="cluster.acme-status")
 
     plugin: str
@@ -237,20 +233,15 @@ class OrderCertificate(Procedure[OrderPremise]):
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Warn about a production order for domains that have never been validated."""
-        config = acme.acme_config(cluster, self.node)
-        if config is not None:
-            account, domains = self.account or config.account, self.domains or config.domains
-            yield from acme.untested_order_findings(cluster, node=self.node, account=account, domains=domains)
+        return acme.untested_order_findings(cluster, node=self.node, account=self.account, domains=self.domains)
 
     def premise(self, cluster: Cluster) -> OrderPremise:
         """Return the current settings and certificate. Refuse if no domain is given or configured."""
-        config = acme.acme_config(cluster, self.node)
-        if config is None:
-            raise Refused(f"the ACME settings of {self.node} could not be read")
+        config = cluster.node(self.node)[ACME].value
         if not self.domains and not config.domains:
             message = f"no ACME domain is configured for {self.node}; pass --domain NAME or --domain NAME=PLUGIN"
             raise Refused(message, hint=suggest(TaskCall("--help cluster.acme-order")))
-        return OrderPremise(dict(config.settings), custom_certificate.current_fingerprint(cluster, self.node))
+        return OrderPremise(dict(config.settings), checks.certificate_fingerprint(cluster, self.node))
 
     def lanes(self, premise: OrderPremise) -> Iterator[Lane]:
         """Yield one lane, which configures the node and then orders the certificate."""

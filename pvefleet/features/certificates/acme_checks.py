@@ -23,7 +23,7 @@ _LETS_ENCRYPT_ISSUER = "Let's Encrypt"
 def acme_report(cluster: Cluster) -> AcmeReport:
     """Return the ACME accounts and plugins, each node's ACME configuration, and the problems that block an order."""
     base = certificates_report(cluster)
-    configs = [(node, node[ACME].value) for node in cluster.responding_nodes if node[ACME].or_none]
+    configs = [(node, node[ACME].value) for node in cluster.responding_nodes if node[ACME].is_read]
     # Accounts and plugins are the same on every member. A node that has yet to join has its own.
     members = {node.name for node in without_unjoined_nodes(cluster).nodes}
     first = next((config for node, config in configs if node.name in members), AcmeFacts())
@@ -74,13 +74,11 @@ def missing_account_or_plugin(config: AcmeFacts, account: str, domains: Mapping[
 def untested_order_findings(
     cluster: Cluster, *, node: str, account: str, domains: Mapping[str, str]
 ) -> Iterator[Finding]:
-    """Warn about a production order for domains that *node* has never validated.
-
-    The facts must include the ACME and certificates sections.
-    """
-    config = acme_config(cluster, node)
-    if config is None or config.accounts.get(account) != PRODUCTION:
+    """Warn about a production order for domains that *node* has never validated. Empty values keep the node's own."""
+    config = cluster.node(node)[ACME].or_none
+    if config is None or config.accounts.get(account or config.account) != PRODUCTION:
         return
+    domains = domains or config.domains
     current = cluster.node(node)[CERTIFICATES].file(CUSTOM_CERTIFICATE)
     if current is None or _LETS_ENCRYPT_ISSUER not in current.issuer or not set(domains) <= set(current.names):
         message = (
@@ -94,57 +92,33 @@ def untested_order_findings(
         yield ACME_ORDER_UNTESTED.finding(node, message, account=staging_account, domains=options)
 
 
-def acme_config(cluster: Cluster, node: str) -> AcmeFacts | None:
-    """Return the ACME configuration of *node*, or None if it was not read."""
-    return cluster.node(node)[ACME].or_none
-
-
 def has_account(cluster: Cluster, *, node: str, account: str, directory: str) -> Verdict:
     """Check that *account* exists for *directory*, according to the files on *node*."""
-    config = acme_config(cluster, node)
-    if config is None:
-        return unmet(f"the ACME configuration could not be read on {node}")
+    config = cluster.node(node)[ACME].value
     return MET if config.accounts.get(account) == directory else unmet(f"ACME account {account} does not exist yet")
 
 
 def has_plugin(cluster: Cluster, *, node: str, plugin: str) -> Verdict:
     """Check that *plugin* exists, according to the files on *node*."""
-    config = acme_config(cluster, node)
-    if config is None:
-        return unmet(f"the ACME configuration could not be read on {node}")
-    return (
-        MET
-        if any(entry.name == plugin for entry in config.plugins)
-        else unmet(f"ACME plugin {plugin} does not exist yet")
-    )
+    if any(entry.name == plugin for entry in cluster.node(node)[ACME].value.plugins):
+        return MET
+    return unmet(f"ACME plugin {plugin} does not exist yet")
 
 
 def plugin_is_absent(cluster: Cluster, *, node: str, plugin: str) -> Verdict:
     """Check that *plugin* does not exist, according to the files on *node*."""
-    config = acme_config(cluster, node)
-    if config is None:
-        return unmet(f"the ACME configuration could not be read on {node}")
-    return unmet(f"ACME plugin {plugin} still exists") if any(entry.name == plugin for entry in config.plugins) else MET
+    return unmet(f"ACME plugin {plugin} still exists") if has_plugin(cluster, node=node, plugin=plugin).met else MET
 
 
 def has_acme_settings(cluster: Cluster, *, node: str, settings: Mapping[str, str]) -> Verdict:
     """Check that the ACME settings of *node* are exactly *settings*."""
-    config = acme_config(cluster, node)
-    if config is None:
-        return unmet(f"the ACME settings of {node} could not be read")
-    if dict(config.settings) != dict(settings):
+    if dict(cluster.node(node)[ACME].value.settings) != dict(settings):
         return unmet(f"the ACME settings of {node} do not have the requested values yet")
     return MET
 
 
 def can_order(cluster: Cluster, *, node: str, account: str, domains: Mapping[str, str]) -> Verdict:
     """Check that the account and the plugins that the order needs exist."""
-    config = acme_config(cluster, node)
-    if config is None:
-        return unmet(f"the ACME configuration could not be read on {node}")
-    missing_part = missing_account_or_plugin(config, account, domains)
-    return (
-        unmet(f"{missing_part} does not exist; list the existing ones: {PROGRAM} cluster.acme-status")
-        if missing_part
-        else MET
-    )
+    if missing_part := missing_account_or_plugin(cluster.node(node)[ACME].value, account, domains):
+        return unmet(f"{missing_part} does not exist; list the existing ones: {PROGRAM} cluster.acme-status")
+    return MET

@@ -10,7 +10,6 @@ from datetime import UTC, datetime
 from math import floor
 
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
-from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.certificates import (
     CA_EXPIRES_SOON,
@@ -164,14 +163,12 @@ def warning_days(path: str) -> int:
 _RENEWALS = {
     CA_CERTIFICATE: CA_EXPIRES_SOON.fix,
     CUSTOM_CERTIFICATE: (
-        (
-            manual_step("Install a new custom certificate with cluster.cert-set"),
-            pvefleet_step(
-                "order a new one instead",
-                TaskCall("-H {subject} cluster.acme-order"),
-                condition="If the certificate came from ACME",
-            ),
-        )
+        manual_step("Install a new custom certificate with cluster.cert-set"),
+        pvefleet_step(
+            "order a new one instead",
+            TaskCall("-H {subject} cluster.acme-order"),
+            condition="If the certificate came from ACME",
+        ),
     ),
 }
 """The fix for an expiring certificate, by path. The node certificate uses the default fix of its finding."""
@@ -218,39 +215,26 @@ def _expiry_text(days: float) -> str:
     return f"expires in {count(floor(days), 'day')}" if days >= 0 else f"expired {count(floor(-days), 'day')} ago"
 
 
-def certificate_fingerprint(cluster: Cluster, node: str, path: str) -> str | None:
-    """Return the fingerprint of the certificate at *path* on *node*: "" if it is missing, None if it was not read."""
-    certificates = _certificates_of(cluster, node)
-    if certificates is None or not certificates.files.is_read:
-        return None
-    certificate = certificates.file(path)
-    return certificate.fingerprint if certificate else ""
-
-
-def require_fingerprint(cluster: Cluster, node: str, path: str) -> str:
-    """Return the fingerprint of a certificate, or "" if it is missing. Refuse with the cause if it was not read."""
-    if (fingerprint := certificate_fingerprint(cluster, node, path)) is not None:
-        return fingerprint
-    certificates = _certificates_of(cluster, node)
-    cause = certificates.files.problem.message if certificates and certificates.files.problem else "no response"
-    raise Refused(f"the certificates of {node} could not be read: {cause}")
+def certificate_fingerprint(cluster: Cluster, node: str, path: str = CUSTOM_CERTIFICATE) -> str:
+    """Return the fingerprint of the certificate at *path* on *node*, or "" if it is missing. Raise if it is unread."""
+    files = cluster.node(node)[CERTIFICATES].files.value
+    return next((certificate.fingerprint for certificate in files if certificate.path == path), "")
 
 
 def ca_can_sign(cluster: Cluster, *, node: str) -> Verdict:
     """Check that the cluster CA has its key and is valid for long enough to sign certificates."""
-    certificates = _certificates_of(cluster, node)
-    if certificates and (fault := _ca_fault(certificates)):
+    certificates = cluster.node(node)[CERTIFICATES]
+    if fault := _ca_fault(certificates):
         return unmet(
             f"the cluster CA cannot sign certificates: {fault}; "
             f"restore the file from a backup, or create a new CA: {PROGRAM} cluster.renew-certs --authority"
         )
-    if certificates and certificates.keys and certificates.keys.problem:
+    if certificates.keys and certificates.keys.problem:
         return unmet(f"{CA_KEY} could not be read on {node}")
-    authority = certificates.file(CA_CERTIFICATE) if certificates else None
-    machine = cluster.machines.get(node)
-    if authority is None or authority.expires_at is None or machine is None:
+    authority = certificates.file(CA_CERTIFICATE)
+    if authority is None or authority.expires_at is None:
         return unmet(f"{CA_CERTIFICATE} could not be read on {node}")
-    if authority.expires_at - machine.clock < _SIGNING_DAYS * _DAY:
+    if authority.expires_at - cluster.node(node).machine.value.clock < _SIGNING_DAYS * _DAY:
         return unmet(
             f"the cluster CA cannot sign certificates with less than {_SIGNING_DAYS} days of validity left; "
             f"create a new CA: {PROGRAM} cluster.renew-certs --authority"
@@ -262,15 +246,13 @@ def certificate_was_replaced(cluster: Cluster, *, node: str, path: str, since: s
     """Check that the certificate at *path* on *node* exists and no longer has the fingerprint *since*."""
     current = certificate_fingerprint(cluster, node, path)
     if not current:
-        return unmet(f"{path} on {node} {'could not be read' if current is None else 'is missing'}")
+        return unmet(f"{path} on {node} is missing")
     return unmet(f"{path} on {node} is still the old certificate") if current == since else MET
 
 
 def has_custom_certificate(cluster: Cluster, *, node: str, wanted: str) -> Verdict:
     """Check that the custom certificate of *node* has the fingerprint *wanted*, or is absent if *wanted* is empty."""
-    current = certificate_fingerprint(cluster, node, CUSTOM_CERTIFICATE)
-    if current is None:
-        return unmet(f"{CUSTOM_CERTIFICATE} on {node} could not be read")
+    current = certificate_fingerprint(cluster, node)
     if current == wanted:
         return MET
     problem = "is missing" if not current else "is not the expected certificate" if wanted else "still exists"
@@ -285,14 +267,10 @@ def is_signed_by_cluster_ca(cluster: Cluster, *, node: str) -> Verdict:
 
 def proxy_serves_certificate(cluster: Cluster, *, node: str) -> Verdict:
     """Check that pveproxy on *node* serves the expected certificate."""
-    certificates = _certificates_of(cluster, node)
-    expected, served = (certificates.expected, certificates.served.or_none) if certificates else (None, None)
+    certificates = cluster.node(node)[CERTIFICATES]
+    expected, served = certificates.expected, certificates.served.or_none
     if expected is None or served is None:
         return unmet(f"pveproxy on {node} does not serve a certificate")
     if expected.fingerprint != served.fingerprint:
         return unmet(f"pveproxy on {node} still serves a different certificate than {expected.path}")
     return MET
-
-
-def _certificates_of(cluster: Cluster, node: str) -> CertificateFacts | None:
-    return cluster.node(node).get(CERTIFICATES)

@@ -18,11 +18,10 @@ from pvefleet.engine.procedure import NothingToDo, Procedure, Secrets, Traits
 from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.section import Section
 from pvefleet.features.certificates import checks
-from pvefleet.features.certificates.sources.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
+from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 
-_READS = frozenset({CERTIFICATES})
 _SECONDS = 60.0
 _KEY = "the private key"
 
@@ -65,11 +64,6 @@ class CustomCertificatePremise:
     before: str
 
 
-def current_fingerprint(cluster: Cluster, node: str) -> str:
-    """Return the fingerprint of the custom certificate of *node*, or "" if it has none. Refuse if it was not read."""
-    return checks.require_fingerprint(cluster, node, CUSTOM_CERTIFICATE)
-
-
 def restore_certificate_step(node: str, before: str) -> ActionStep:
     """Return the step that restores the custom certificate *before* from the node's backup; empty removes it."""
     command = Command(
@@ -110,7 +104,7 @@ class SetCertificate(Procedure[CustomCertificatePremise]):
     """
 
     name: ClassVar[str] = "cluster.cert-set"
-    reads: ClassVar[frozenset[Section]] = _READS
+    reads: ClassVar[frozenset[Section]] = frozenset({CERTIFICATES})
     traits = Traits(keeps_backup=True, status_task="cluster.certs", next_task="cluster.certs")
 
     node: str
@@ -128,7 +122,7 @@ class SetCertificate(Procedure[CustomCertificatePremise]):
         return {_KEY: self.key}
 
     def premise(self, cluster: Cluster) -> CustomCertificatePremise:
-        return CustomCertificatePremise(current_fingerprint(cluster, self.node))
+        return CustomCertificatePremise(checks.certificate_fingerprint(cluster, self.node))
 
     def lanes(self, premise: CustomCertificatePremise) -> Iterator[Lane]:
         command = Command(
@@ -139,9 +133,8 @@ class SetCertificate(Procedure[CustomCertificatePremise]):
             may_refuse=True,
             stdin_prompt=_KEY,
         )
-        title = self.summary
         undo = restore_certificate_step(self.node, premise.before)
-        yield Lane((_serve_step(f"set/{self.node}", title, command, wanted=self.fingerprint, undo=undo),))
+        yield Lane((_serve_step(f"set/{self.node}", self.summary, command, wanted=self.fingerprint, undo=undo),))
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,7 +142,7 @@ class DeleteCertificate(Procedure[CustomCertificatePremise]):
     """Remove a node's custom certificate, so that its pveproxy serves the node certificate again."""
 
     name: ClassVar[str] = "cluster.cert-delete"
-    reads: ClassVar[frozenset[Section]] = _READS
+    reads: ClassVar[frozenset[Section]] = frozenset({CERTIFICATES})
     traits = Traits(keeps_backup=True, status_task="cluster.certs", next_task="cluster.certs")
 
     node: str
@@ -159,7 +152,7 @@ class DeleteCertificate(Procedure[CustomCertificatePremise]):
         return f"remove the custom certificate from {self.node}"
 
     def premise(self, cluster: Cluster) -> CustomCertificatePremise:
-        before = current_fingerprint(cluster, self.node)
+        before = checks.certificate_fingerprint(cluster, self.node)
         if not before:
             raise NothingToDo(f"{self.node} has no custom certificate")
         return CustomCertificatePremise(before)

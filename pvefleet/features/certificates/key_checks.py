@@ -25,42 +25,34 @@ _FIXES = {
     KeyRole.CA: RESTORE_CA,
     KeyRole.NODE: (pvefleet_step("Issue a new node certificate", TaskCall("-H {subject} cluster.renew-certs")),),
     KeyRole.CUSTOM: (
-        (
-            manual_step("Install the certificate and its key again with cluster.cert-set or cluster.acme-order"),
-            native_step(
-                "delete the custom certificate on {subject}",
-                "pvenode cert delete 1",
-                node="{subject}",
-                condition="To serve the node certificate instead",
-            ),
-        )
+        manual_step("Install the certificate and its key again with cluster.cert-set or cluster.acme-order"),
+        native_step(
+            "delete the custom certificate on {subject}",
+            "pvenode cert delete 1",
+            node="{subject}",
+            condition="To serve the node certificate instead",
+        ),
     ),
     KeyRole.TICKETS: (
-        (
-            native_step(
-                "Create a new key pair, which ends all web sessions, on any node",
-                "rm -f /etc/pve/priv/authkey.key && pvecm updatecerts",
-                node="",
-            ),
-        )
+        native_step(
+            "Create a new key pair, which ends all web sessions, on any node",
+            "rm -f /etc/pve/priv/authkey.key && pvecm updatecerts",
+            node="",
+        ),
     ),
     KeyRole.ROOT_SSH: (
-        (
-            native_step(
-                "Restore the key, or create and publish a new pair, on {subject}",
-                "ssh-keygen -t rsa -b 4096 -N '' -f /root/.ssh/id_rsa && pvecm updatecerts",
-                node="{subject}",
-            ),
-        )
+        native_step(
+            "Restore the key, or create and publish a new pair, on {subject}",
+            "ssh-keygen -t rsa -b 4096 -N '' -f /root/.ssh/id_rsa && pvecm updatecerts",
+            node="{subject}",
+        ),
     ),
     KeyRole.HOST_SSH: (
-        (
-            native_step(
-                "Restore the key, or create and publish a new pair, on {subject}",
-                "ssh-keygen -t rsa -N '' -f /etc/ssh/ssh_host_rsa_key && systemctl reload ssh && pvecm updatecerts",
-                node="{subject}",
-            ),
-        )
+        native_step(
+            "Restore the key, or create and publish a new pair, on {subject}",
+            "ssh-keygen -t rsa -N '' -f /etc/ssh/ssh_host_rsa_key && systemctl reload ssh && pvecm updatecerts",
+            node="{subject}",
+        ),
     ),
 }
 _REPLACE_NODE_KEY = (

@@ -81,8 +81,8 @@ class RenewCertificates(Procedure[RenewalPremise]):
         for name in order:
             if name not in members:
                 raise Refused(f"{name} is not in the cluster yet; the node receives its certificate when it joins")
-            before[name] = checks.require_fingerprint(cluster, name, NODE_CERTIFICATE)
-        return RenewalPremise(before, checks.certificate_fingerprint(cluster, order[0], CA_CERTIFICATE) or "")
+            before[name] = checks.certificate_fingerprint(cluster, name, NODE_CERTIFICATE)
+        return RenewalPremise(before, checks.certificate_fingerprint(cluster, order[0], CA_CERTIFICATE))
 
     def lanes(self, premise: RenewalPremise) -> Iterator[Lane]:
         """Yield a single lane, so that the nodes are renewed one at a time."""

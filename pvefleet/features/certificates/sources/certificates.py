@@ -55,14 +55,8 @@ class CertificateFacts:
 
     def file(self, path: str) -> Certificate | None:
         """Return the certificate at *path*, or None if it is missing or was not read."""
-        return next(
-            (
-                certificate
-                for certificate in self.files.or_else(())
-                if certificate.path == path and certificate.expires_at is not None
-            ),
-            None,
-        )
+        files = self.files.or_else(())
+        return next((file for file in files if file.path == path and file.expires_at is not None), None)
 
     @property
     def expected(self) -> Certificate | None:
