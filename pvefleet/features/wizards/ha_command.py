@@ -33,7 +33,7 @@ def wizard(fleet: Fleet, *, answers: str, language: str, options: ChangeOptions)
 
 
 def _ask(cluster: Cluster, prompter: HaPrompter) -> HaAnswers:
-    guests = ha_plan.eligible_guests(cluster)
+    guests = [guest for guest in cluster.guests if not guest.is_template]
     managed = [guest for guest in guests if ha_plan.is_managed(cluster, guest)]
     prompter.introduce(cluster.name, guests, managed)
     unmanaged = [guest for guest in guests if guest not in managed and guest.state is GuestState.RUNNING]

@@ -36,10 +36,7 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.ha.state import HaModel
 
-READS = (
-    *(QUORUM, COROSYNC, HA, GUESTS, GUEST_CONFIGS),
-    *(REPLICATION_CONFIG, ROOM, HELD_GUESTS),
-)
+READS = (QUORUM, COROSYNC, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM, HELD_GUESTS)
 POLICIES = ("conditional", "freeze", "failover", "migrate")
 """The HA shutdown policies, which decide what happens to a node's guests on a shutdown or reboot."""
 _MAX_IDS_IN_NAME = 3
@@ -52,11 +49,6 @@ class HaPlan:
 
     stages: tuple[HaStage, ...]
     projected: Cluster
-
-
-def eligible_guests(cluster: Cluster) -> tuple[Guest, ...]:
-    """Return the guests that can become HA resources."""
-    return tuple(guest for guest in cluster.guests if not guest.is_template)
 
 
 def selected_guests(cluster: Cluster, text: str) -> tuple[Guest, ...]:
@@ -238,11 +230,8 @@ def stage_procedure(stage: HaStage) -> Procedure[Any]:
         apart="apart" in options,
         strict="strict" in options,
     )
-    return (
-        rules_command.add_rule(stage.name, request)
-        if stage.task == _ADD_RULE
-        else rules_command.add_group(stage.name, request)
-    )
+    add = rules_command.add_rule if stage.task == _ADD_RULE else rules_command.add_group
+    return add(stage.name, request)
 
 
 def manual_commands(cluster: Cluster, answers: HaAnswers) -> tuple[str, ...]:
