@@ -7,7 +7,7 @@ from collections.abc import Collection, Hashable, Iterable
 from pvefleet.core.report import LinkRow, LinkState
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.demand import if_polled
-from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.pve.database_error import DATABASE_ERROR
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START
@@ -57,7 +57,7 @@ def all_nodes_are_members(facts: ClusterFacts) -> Verdict:
             return unmet(f"the corosync membership of {node.name} does not include {names}")
         if not status.quorate:
             return unmet(f"{node.name} is not quorate")
-    rings = {node.quorum.value.ring_id for node in facts.nodes if node.quorum.or_none}
+    rings = {node.quorum.value.ring_id for node in facts.nodes}
     if len(rings) == 1:
         return MET
     return unmet(f"the nodes report different corosync ring IDs: {', '.join(sorted(rings))}")
@@ -122,13 +122,10 @@ def all_configs_valid(facts: ClusterFacts) -> Verdict:
 
 def is_config_valid(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that corosync on *node* would start with its current corosync.conf."""
-    node_facts = facts.find_node(node)
-    seen = node_facts[COROSYNC_START].conf_test if node_facts and node_facts.has(COROSYNC_START) else None
-    test = seen.or_none if seen else None
-    if test is None:
-        reason = f": {seen.problem.message}" if seen and seen.problem else ""
-        return unmet(f"could not validate corosync.conf on {node} with corosync -t{reason}")
-    return MET if test.valid else failed_permanently(f"corosync on {node} would fail to restart: {test.error}")
+    conf_test = facts.node(node)[COROSYNC_START].conf_test.value
+    return (
+        MET if conf_test.valid else failed_permanently(f"corosync on {node} would fail to restart: {conf_test.error}")
+    )
 
 
 def has_space_for_corosync(facts: ClusterFacts, *, node: str) -> Verdict:
@@ -171,35 +168,29 @@ def has_cluster_authkey(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def has_corosync_restarted(facts: ClusterFacts, *, node: str, since: str) -> Verdict:
     """Check that corosync on *node* was restarted after :func:`corosync_start_id` returned *since*."""
-    current = corosync_start_id(facts, node)
+    current = corosync_start_id(facts, node).or_none
     if current is None:
         return unmet(f"corosync is not running on {node}")
     return MET if current != since else unmet(f"corosync on {node} has not been restarted")
 
 
-def corosync_start_id(facts: ClusterFacts, node: str) -> str | None:
-    """Return an ID of the corosync process on *node*, made of boot ID and start tick, or None if it is unknown."""
-    node_facts = facts.find_node(node)
-    machine = node_facts.machine.or_none if node_facts else None
-    start = node_facts[COROSYNC].started.or_none if node_facts else None
-    return f"{machine.boot_id} {start}" if machine and start is not None else None
-
-
-def explain_unknown_start(facts: ClusterFacts, node: str) -> str:
-    """Explain why :func:`corosync_start_id` returns None for *node*."""
-    node_facts = facts.find_node(node)
-    observations = (node_facts.machine, node_facts[COROSYNC].started) if node_facts and node_facts.has(COROSYNC) else ()
-    problem = next((seen.problem for seen in observations if seen.problem), None)
-    return f"the start time of corosync on {node} is unknown: {problem.message if problem else 'it could not be read'}"
+def corosync_start_id(facts: ClusterFacts, node: str) -> Seen[str]:
+    """Return an ID of the corosync process on *node*, made of boot ID and start tick."""
+    machine, started = facts.node(node).machine, facts.node(node)[COROSYNC].started
+    return (
+        machine.map(lambda found: found.boot_id)
+        if machine.problem
+        else started.map(lambda tick: f"{machine.value.boot_id} {tick}")
+    )
 
 
 def is_pmxcfs_writable(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that /etc/pve on *node* is mounted and writable. Only the poll of a plan reads a database error."""
     if not node:
         return unmet("no reachable node is quorate, so /etc/pve is read-only")
-    node_facts = facts.find_node(node)
-    state = node_facts.pmxcfs.or_none if node_facts else None
-    if node_facts and node_facts.pmxcfs.kind is ProblemKind.TIMED_OUT:
+    pmxcfs = facts.node(node).pmxcfs
+    state = pmxcfs.or_none
+    if pmxcfs.kind is ProblemKind.TIMED_OUT:
         # A busy node may respond at the next poll.
         return Verdict(False, f"reading /etc/pve on {node} timed out", transient=True)
     if state is None:
@@ -271,8 +262,7 @@ def armed_nodes(facts: ClusterFacts) -> tuple[str, ...]:
 
 def describe_watchdog(facts: ClusterFacts, name: str) -> str:
     """Describe the watchdog state of a node that :func:`armed_nodes` returned."""
-    node = facts.find_node(name)
-    watchdog = node[HA].watchdog.or_none if node else None
+    watchdog = facts.node(name)[HA].watchdog.or_none
     return f"the HA watchdog on {name} is armed" if watchdog else f"the state of the HA watchdog on {name} is unknown"
 
 

@@ -105,12 +105,12 @@ def test_planned_token_change_takes_effect_and_its_revert_restores_the_old_value
 
     timers = running_timers(corosync.cmap("pve02"))
     assert timers is not None
-    assert plan.after is not None
+    planned = configured_timers(corosync_conf.read(plan.edit.text))
     assert (timers.token, timers.consensus, timers.hold, timers.token_retransmit) == (
-        plan.after.token,
-        plan.after.consensus,
-        plan.after.hold,
-        plan.after.token_retransmit,
+        planned.token,
+        planned.consensus,
+        planned.hold,
+        planned.token_retransmit,
     )
     result = operator.fab("cluster.corosync", "--json")
     assert (result.exit, result.findings) == (0, [("TOT-I-0009", "lab")]), "knet's timers follow with the next reload"
@@ -201,7 +201,7 @@ def test_corosync_link_can_be_added_and_removed_without_a_restart(corosync: Coro
     assign_addresses(corosync, 79, "eth0")
     start = corosync.conf()
 
-    added = add_link(start, 2, addresses(79), priority=5)
+    added = add_link(start, 2, addresses(79))
     apply_edits(corosync, added, ({0, 1, 2},))
     apply_edits(corosync, remove_link(corosync.conf(), 2), ({0, 1},))
     assert running_timers(corosync.cmap()) == configured_timers(corosync.conf()), "nothing of it is left"

@@ -9,7 +9,7 @@ from pvefleet.core.findings.changes import OTHER_ROLLBACK_PENDING
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.findings.totem import RELOAD_ACROSS_VERSIONS
 from pvefleet.core.versions import node_with_oldest_version, version_numbers
-from pvefleet.features.corosync.sources.fallback import FALLBACK, FallbackFacts
+from pvefleet.features.corosync.sources.fallback import FALLBACK
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.network.links import link_rows
@@ -19,15 +19,10 @@ _LINK_TIMER_FIX_VERSION = (3, 1, 10)
 """The first corosync version that adjusts the link timers to a new token timeout in the same reload."""
 
 
-def rollback_states(cluster: Cluster) -> dict[str, FallbackFacts | None]:
-    """Return the state of the rollback timer on each node; None if it could not be read."""
-    return {node.name: node[FALLBACK].or_none for node in cluster.nodes}
-
-
 def leftover_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node on which the rollback of another change is still armed or running."""
-    for name, state in rollback_states(cluster).items():
-        if state is not None and (state.armed or state.is_running):
+    for name, state in cluster.answers(lambda node: node[FALLBACK]).items():
+        if state.armed or state.is_running:
             when = (
                 f"its timer fires in {state.seconds_left:.0f} s"
                 if state.seconds_left is not None
@@ -61,38 +56,34 @@ def staged_or_written(cluster: Cluster, *, later: Sequence[str]) -> Verdict:
     """Check that every node has staged the first SHA-256 digest in *later*, or that one of them is already written."""
     if conf_is_written(cluster, digests=later).met:
         return MET
-    for name, state in rollback_states(cluster).items():
-        if state is None:
-            return unmet(f"could not determine whether the new corosync.conf is staged on {name}")
-        if state.new != later[0]:
-            return unmet(f"the new corosync.conf is not staged on {name}")
+    for node in cluster.nodes:
+        if node[FALLBACK].value.new != later[0]:
+            return unmet(f"the new corosync.conf is not staged on {node.name}")
     return MET
 
 
 def staged_conf_is_valid(cluster: Cluster) -> Verdict:
     """Check that corosync on every node has validated the staged configuration."""
-    for name, state in rollback_states(cluster).items():
-        if state is None or not state.test:
-            return unmet(f"the new corosync.conf has not been validated on {name}")
-        if state.test != "ok":
-            return unmet(f"corosync on {name} would reject the new configuration: {state.test}")
+    for node in cluster.nodes:
+        result = node[FALLBACK].value.test
+        if not result:
+            return unmet(f"the new corosync.conf has not been validated on {node.name}")
+        if result != "ok":
+            return unmet(f"corosync on {node.name} would reject the new configuration: {result}")
     return MET
 
 
 def armed_or_written(cluster: Cluster, *, version: int, seconds: float, later: Sequence[str]) -> Verdict:
     """Check that :func:`rollback_is_armed` passes, or that one of the SHA-256 digests in *later* is already written."""
-    return (
-        MET
-        if conf_is_written(cluster, digests=later).met
-        else rollback_is_armed(cluster, version=version, seconds=seconds)
-    )
+    if conf_is_written(cluster, digests=later).met:
+        return MET
+    return rollback_is_armed(cluster, version=version, seconds=seconds)
 
 
 def rollback_is_armed(cluster: Cluster, *, version: int, seconds: float) -> Verdict:
     """Check that the rollback timer for *version* is armed on every node, with at least *seconds* remaining."""
-    for name, state in rollback_states(cluster).items():
-        if state is None:
-            return unmet(f"could not determine whether the corosync.conf rollback timer is armed on {name}")
+    for node in cluster.nodes:
+        name, state = node.name, node[FALLBACK].value
         if state.version != version or not state.armed:
             return unmet(f"the corosync.conf rollback timer is not armed on {name}")
         if state.seconds_left is None or state.seconds_left < seconds:
@@ -105,22 +96,19 @@ def rollback_is_armed(cluster: Cluster, *, version: int, seconds: float) -> Verd
 
 def no_rollback_running(cluster: Cluster) -> Verdict:
     """Check that no rollback is running on any node."""
-    for name, state in rollback_states(cluster).items():
-        if state is None:
-            return unmet(f"could not determine whether a corosync.conf rollback is running on {name}")
-        if state.is_running:
-            return unmet(f"an automatic rollback of corosync.conf is running on {name}")
+    for node in cluster.nodes:
+        if node[FALLBACK].value.is_running:
+            return unmet(f"an automatic rollback of corosync.conf is running on {node.name}")
     return MET
 
 
 def rollback_is_removed(cluster: Cluster) -> Verdict:
     """Check that every node confirms that the rollback timer and its files are removed."""
-    for name, state in rollback_states(cluster).items():
-        if state is None:
-            return unmet(f"could not confirm that the corosync.conf rollback timer was removed from {name}")
+    for node in cluster.nodes:
+        state = node[FALLBACK].value
         if not state.is_removed:
             leftovers = ", ".join(state.files) or f"timer {state.timer}, service {state.service}"
-            return unmet(f"the corosync.conf rollback timer is still installed on {name}: {leftovers}")
+            return unmet(f"the corosync.conf rollback timer is still installed on {node.name}: {leftovers}")
     return MET
 
 
@@ -131,14 +119,13 @@ def conf_is_written(cluster: Cluster, *, digests: Collection[str], rollback_dige
     """
     for node in cluster.responding_nodes:
         record = node.conf_cluster_file.value
+        version = record.conf.config_version
         if record.digest == rollback_digest and rollback_digest not in digests:
-            version = record.conf.config_version
             return unmet(
                 f"the automatic rollback restored the previous corosync.conf as version {version}; "
                 "undo this run, then start the change again"
             )
         if record.digest not in digests:
-            version = record.conf.config_version
             return unmet(
                 f"/etc/pve/corosync.conf on {node.name} does not have the expected content (version {version})"
             )
@@ -151,8 +138,8 @@ def all_run_version(cluster: Cluster, *, version: int) -> Verdict:
     if not consistent.met:
         return consistent
     for node in cluster.nodes:
-        cmap = node.cmap.or_none
-        if cmap is None or cmap.int("totem.config_version") != version:
+        cmap = node.cmap.value
+        if cmap.int("totem.config_version") != version:
             return unmet(f"corosync on {node.name} is not running config version {version}")
         for entry in cmap.under("runtime.members."):
             if entry.key.endswith(".status") and entry.value == "joined":

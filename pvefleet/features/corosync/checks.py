@@ -19,7 +19,6 @@ from pvefleet.core.findings.totem import (
     SAME_VERSION_OTHER_CONTENT,
 )
 from pvefleet.core.report import LinkAddress
-from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.features.corosync.conf_edit import interface_of, syntax_findings
 from pvefleet.features.corosync.drift import drift_rows, flatten_conf
 from pvefleet.features.corosync.report import (
@@ -37,7 +36,7 @@ from pvefleet.features.corosync.report import (
 from pvefleet.features.corosync.totem_plan import timer_or_syntax_findings
 from pvefleet.features.reporting.fields import common_fields
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.membership import Membership, in_no_cluster
+from pvefleet.model.membership import in_no_cluster
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.health import node_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
@@ -66,10 +65,8 @@ _LINK_TIMERS = {"ping_timeout": "ms", "ping_interval": "ms", "pong_count": ""}
 
 def corosync_report(cluster: Cluster) -> CorosyncReport:
     """Build the report. If the facts include HA, the timers are also checked against HA's time limit."""
-    members = cluster.membership
-    record = cluster.corosync_conf
-    drift = drift_rows(cluster)
-    findings = _findings(cluster, members, record, drift)
+    record, drift = cluster.corosync_conf, drift_rows(cluster)
+    findings = _findings(cluster, drift)
     return CorosyncReport(
         **common_fields(cluster, findings),
         config_version=record.conf.config_version if record else None,
@@ -80,7 +77,7 @@ def corosync_report(cluster: Cluster) -> CorosyncReport:
         ),
         members=tuple(
             MemberRow(peer.name, peer.nodeid, peer.votes, tuple(LinkAddress(*link) for link in peer.addresses))
-            for peer in members.peers
+            for peer in cluster.membership.peers
         ),
         copies=tuple(_copy_row(node) for node in cluster.nodes),
         drift=drift,
@@ -185,9 +182,8 @@ def _link_origin(name: str, interface: Section, number: int) -> tuple[Origin, st
     return (Origin.COMPUTED, formulas[name]) if name in formulas else (Origin.DEFAULT, "")
 
 
-def _findings(
-    cluster: Cluster, members: Membership, record: ConfFile | None, drift: tuple[DriftRow, ...]
-) -> Iterator[Finding]:
+def _findings(cluster: Cluster, drift: tuple[DriftRow, ...]) -> Iterator[Finding]:
+    members, record = cluster.membership, cluster.corosync_conf
     yield from quorum_findings(cluster, members)
     yield from unreachable_node_findings(cluster, members)
     yield from corosync_findings(cluster)

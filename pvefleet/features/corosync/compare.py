@@ -14,6 +14,7 @@ from datetime import UTC
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.pmxcfs import ISOLATED_NODE_LOSES_CHANGES, ISOLATED_NODE_WOULD_OVERWRITE
+from pvefleet.core.formatting import count
 from pvefleet.core.report import ClusterReport
 from pvefleet.features.corosync.sources.database import DATABASE, Database, LastWrite
 from pvefleet.features.replication.rows import format_timestamp
@@ -175,7 +176,7 @@ def _findings(sides: list[_Partition], shown: tuple[Side, ...]) -> Iterator[Find
         if not row.undone:
             continue
         losers, winners = ", ".join(side.nodes), ", ".join(sides[0].nodes)
-        changes = f"{len(row.undone)} change{'s' if len(row.undone) > 1 else ''}"
+        changes = count(len(row.undone), "change")
         evidence = [_describe_change(change) for change in row.undone[:_MAX_EVIDENCE_LINES]]
         if len(row.undone) > _MAX_EVIDENCE_LINES:
             evidence.append(f"and {len(row.undone) - _MAX_EVIDENCE_LINES} more; --json lists all")

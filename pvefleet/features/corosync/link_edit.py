@@ -66,12 +66,9 @@ def link_port(conf: CorosyncConf | None, link: int) -> int:
     return _FIRST_PORT + link
 
 
-def add_link(
-    conf: CorosyncConf, number: int, addresses: Addresses, *, priority: int | None = None
-) -> tuple[ConfEdit, ...]:
-    """Return the single edit that adds a link. *priority* is its ``knet_link_priority``."""
-    settings = () if priority is None else (("knet_link_priority", str(priority)),)
-    new = _with_kept_token(conf, with_link(conf, number, addresses, settings))
+def add_link(conf: CorosyncConf, number: int, addresses: Addresses) -> tuple[ConfEdit, ...]:
+    """Return the single edit that adds a link."""
+    new = _with_kept_token(conf, with_link(conf, number, addresses))
     return build_edits(conf, [(f"add link {number}", new)])
 
 

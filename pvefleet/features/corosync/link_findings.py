@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import combinations
 
 from parsers.corosync_conf import CorosyncConf
@@ -29,9 +28,8 @@ from pvefleet.features.corosync.change_checks import version_findings
 from pvefleet.features.corosync.conf_edit import syntax_findings
 from pvefleet.features.corosync.link_edit import VALID_LINKS, Addresses, link_addresses, link_numbers
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.network.addresses import Address, parse_address
 from pvefleet.model.network.links import link_rows
-
-_IP = IPv4Address | IPv6Address
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +162,7 @@ def _address_findings(
     if foreign:
         message = f"link addresses were given for nodes that are not in the cluster: {', '.join(foreign)}"
         yield ADDRESSES_DO_NOT_MATCH_NODES.finding(f"link{number}", message)
-    parsed: dict[str, _IP] = {}
+    parsed: dict[str, Address] = {}
     for name, text in addresses.items():
         address = _parse_usable_address(text)
         if address is None:
@@ -180,16 +178,14 @@ def _address_findings(
     yield from _probe_findings(parsed, link_facts, replaced)
 
 
-def _parse_usable_address(text: str) -> _IP | None:
-    try:
-        address = ip_address(text)
-    except ValueError:
+def _parse_usable_address(text: str) -> Address | None:
+    if (address := parse_address(text)) is None:
         return None
     bad = address.is_loopback or address.is_multicast or address.is_unspecified or address.is_link_local
     return None if bad else address
 
 
-def _duplicate_findings(conf: CorosyncConf, number: int, parsed: Mapping[str, _IP]) -> Iterator[Finding]:
+def _duplicate_findings(conf: CorosyncConf, number: int, parsed: Mapping[str, Address]) -> Iterator[Finding]:
     owners: dict[str, list[str]] = {}
     for name, address in parsed.items():
         owners.setdefault(str(address), []).append(f"{name}, link {number}")
@@ -204,7 +200,7 @@ def _duplicate_findings(conf: CorosyncConf, number: int, parsed: Mapping[str, _I
             yield DUPLICATE_LINK_ADDRESS.finding(address_text, message, users)
 
 
-def _probe_findings(parsed: Mapping[str, _IP], link_facts: LinkFacts, replaced: Addresses) -> Iterator[Finding]:
+def _probe_findings(parsed: Mapping[str, Address], link_facts: LinkFacts, replaced: Addresses) -> Iterator[Finding]:
     """Check the addresses against the probe results. Pairs of unchanged addresses need no reachability check."""
     for name, address in parsed.items():
         if name not in link_facts.configured:

@@ -38,7 +38,7 @@ def risk_findings(cluster: Cluster) -> Iterator[Finding]:
             yield LINK_CHANGE_WATCHDOG_ARMED.finding(node.name, message, fix=_AWAIT_RESET)
     sides = compare_report(cluster).sides
     for side in sides[1:]:
-        before, after = _owners(cluster, side.nodes[0]) or {}, _owners(cluster, sides[0].nodes[0]) or {}
+        before, after = (owners_in(guest_list_of(cluster, part.nodes[0]).or_else({})) for part in (side, sides[0]))
         losses = {
             "changes that are lost": [change.path for change in side.undone],
             "guests that get another owner": [
@@ -66,12 +66,11 @@ def guests_run_on_their_owners(cluster: Cluster) -> Verdict:
     sides = compare_report(cluster).sides
     if len(sides) == 1:
         return MET
-    owners = _owners(cluster, sides[0].nodes[0]) if sides else None
+    if not sides:
+        return unmet("could not determine which copy of /etc/pve prevails")
+    owners = owners_in(guest_list_of(cluster, sides[0].nodes[0]).value)
     for node in cluster.responding_nodes:
-        processes = node.guest_processes.or_none
-        if processes is None or owners is None:
-            return unmet(f"could not determine whether {node.name} runs a guest of another node")
-        for vmid in sorted(processes.with_process):
+        for vmid in sorted(node.guest_processes.value.with_process):
             if (owner := owners.get(vmid, "no node")) != node.name:
                 return unmet(
                     f"guest {vmid} runs on {node.name}, but would belong to {owner} after the "
@@ -83,11 +82,10 @@ def guests_run_on_their_owners(cluster: Cluster) -> Verdict:
 def quorum_is_not_forced(cluster: Cluster) -> Verdict:
     """Check that no minority can write to /etc/pve. A reload would also end its forced quorum."""
     for node in cluster.responding_nodes:
-        if not node.quorum.is_read or not node.pmxcfs.is_read:
-            return unmet(f"corosync or pmxcfs on {node.name} is not responding")
+        is_quorate, is_writable = node.quorum.value.quorate, node.pmxcfs.value.writable
         if _has_forced_quorum(cluster, node):
             return unmet(f"quorum is forced on {node.name}")
-        if node.pmxcfs.value.writable and not node.is_known_quorate:
+        if is_writable and not is_quorate:
             return unmet(f"/etc/pve on {node.name} is writable without quorum; pmxcfs may be in local mode")
     return MET
 
@@ -113,8 +111,6 @@ def forced_quorum_fix(cluster: Cluster) -> Fix:
 def no_node_is_quorate(cluster: Cluster) -> Verdict:
     """Check that every node reports that it has no quorum to lose."""
     for node in cluster.nodes:
-        if not node.quorum.is_read:
-            return unmet(f"could not determine whether {node.name} is quorate")
         if node.quorum.value.quorate:
             return unmet(f"{node.name} could lose quorum without the new link; resume the run instead")
     return MET
@@ -130,8 +126,3 @@ def local_files_match(cluster: Cluster, *, digests: Collection[str], loaded: boo
         if loaded and running_config_version(node) != version:
             return unmet(f"corosync on {node.name} is not running config version {version}")
     return MET
-
-
-def _owners(cluster: Cluster, node: str) -> dict[int, str] | None:
-    guests = guest_list_of(cluster, node)
-    return owners_in(guests.value) if guests.is_read else None

@@ -36,11 +36,12 @@ from pvefleet.features.corosync.write_conf import digest
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.quorum.config_consistency import running_config_version
 from pvefleet.model.quorum.timers import cluster_timers
 from pvefleet.model.quorum.totem import Timers
 from pvefleet.model.replicas.unreplicated import rejoin_refusals
 from pvefleet.model.unread_sources import fix_for_timeout
-from pvefleet.model.verdict import MET, Verdict, unmet
+from pvefleet.model.verdict import MET, Verdict, evaluate, unmet
 
 _POLL_TIMEOUT = 5.0
 _STABLE_SECONDS = 3.0
@@ -65,12 +66,12 @@ def reference_conf(cluster: Cluster, *, node: str) -> ConfFile | None:
     """Return the corosync.conf that all other quorate nodes have in both files and are running; None if they differ."""
     by_digest: dict[str, ConfFile] = {}
     for peer in cluster.responding_nodes:
-        record, local, cmap = peer.conf_cluster_file.or_none, peer.conf_running_file.or_none, peer.cmap.or_none
+        record, local = peer.conf_cluster_file.or_none, peer.conf_running_file.or_none
         if peer.name == node or not peer.is_known_quorate:
             continue
-        if record is None or local is None or cmap is None or record.digest != local.digest:
+        if record is None or local is None or record.digest != local.digest:
             return None
-        if cmap.int("totem.config_version") != record.conf.config_version:
+        if running_config_version(peer) != record.conf.config_version:
             return None
         by_digest[record.digest] = record
     return next(iter(by_digest.values())) if len(by_digest) == 1 else None
@@ -88,10 +89,7 @@ def reference_conf_unchanged(cluster: Cluster, *, node: str, digest: str) -> Ver
 
 def has_local_conf(cluster: Cluster, *, node: str, digest: str) -> Verdict:
     """Check that /etc/corosync/corosync.conf on *node* has this SHA-256 *digest*."""
-    node_facts = cluster.find_node(node)
-    copy = node_facts.conf_running_file.or_none if node_facts else None
-    if copy is None:
-        return unmet(f"/etc/corosync/corosync.conf on {node} could not be read")
+    copy = cluster.node(node).conf_running_file.value
     if copy.digest != digest:
         return unmet(f"corosync.conf on {node} (version {copy.conf.config_version}) differs from the cluster's")
     return MET
@@ -99,18 +97,12 @@ def has_local_conf(cluster: Cluster, *, node: str, digest: str) -> Verdict:
 
 def has_rejoined(cluster: Cluster, *, node: str, digest: str) -> Verdict:
     """Check that every quorate node sees *node* as a member, and that *node* has and runs this configuration."""
-    file = has_local_conf(cluster, node=node, digest=digest)
-    if not file.met:
+    node_facts = cluster.node(node)
+    if not (file := evaluate(partial(has_local_conf, node=node, digest=digest), cluster)).met:
         return file
-    node_facts = cluster.find_node(node)
-    if (
-        node_facts is None
-        or not node_facts.quorum.is_read
-        or not node_facts.cmap.is_read
-        or not node_facts.conf_running_file.is_read
-    ):
+    if not node_facts.quorum.is_read or not node_facts.cmap.is_read:
         return unmet(f"corosync is not running on {node}")
-    if node_facts.cmap.value.int("totem.config_version") != node_facts.conf_running_file.value.conf.config_version:
+    if running_config_version(node_facts) != node_facts.conf_running_file.value.conf.config_version:
         return unmet(f"corosync on {node} is running a different config version than its corosync.conf")
     if not node_facts.quorum.value.quorate:
         return unmet(f"{node} is not quorate")

@@ -43,22 +43,6 @@ _MIN_STABLE_SECONDS = 3.0
 """Minimum number of seconds for which the cluster must stay healthy before the next node is restarted."""
 
 
-def restart_findings(cluster: Cluster, nodes: Sequence[str], *, disarming: bool) -> Iterator[Finding]:
-    """Yield the risks of restarting corosync on *nodes* in turn. *disarming* is true if HA is disarmed first."""
-    if not disarming and not cluster_health.is_ha_disarmed(cluster).met:
-        armed = set(cluster_health.armed_nodes(cluster))
-        for name in nodes:
-            if name in armed:
-                message = cluster_health.describe_watchdog(cluster, name)
-                yield RESTART_WATCHDOG_ARMED.finding(name, message, nodes=",".join(nodes))
-    if is_two_node_without_qdevice(cluster):
-        subject = cluster.name or "cluster"
-        message = "the two-node cluster loses quorum during each corosync restart"
-        yield RESTART_LOSES_QUORUM.finding(subject, message, fix=missing_votes_fix(cluster))
-    for name, reason in migration_sources(cluster):
-        yield GUEST_MIGRATING.finding(name, reason)
-
-
 def migration_sources(cluster: Cluster) -> Iterator[tuple[str, str]]:
     """Yield the name and a message for each node from which guests are migrating, or for which that is unknown.
 
@@ -70,7 +54,7 @@ def migration_sources(cluster: Cluster) -> Iterator[tuple[str, str]]:
         if migrations.problem and migrations.kind is not ProblemKind.ABSENT:
             yield node.name, f"could not determine whether guests are being migrated from {node.name}"
             continue
-        if guests := list(map(str, migrations.value)):
+        if guests := list(map(str, migrations.or_else({}))):
             subject = f"guest {guests[0]} is" if len(guests) == 1 else f"guests {', '.join(guests)} are"
             yield node.name, f"{subject} being migrated from {node.name}"
 
@@ -164,7 +148,17 @@ class RestartCorosync(Procedure[RestartPremise]):
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the risks of the restart. All other preconditions are gates."""
         nodes = votes.corosync_restart_order(cluster, self.nodes)
-        yield from restart_findings(cluster, nodes, disarming=self.disarm_ha)
+        if not self.disarm_ha and not cluster_health.is_ha_disarmed(cluster).met:
+            armed = cluster_health.armed_nodes(cluster)
+            for name in nodes:
+                if name in armed:
+                    message = cluster_health.describe_watchdog(cluster, name)
+                    yield RESTART_WATCHDOG_ARMED.finding(name, message, nodes=",".join(nodes))
+        if is_two_node_without_qdevice(cluster):
+            message = "the two-node cluster loses quorum during each corosync restart"
+            yield RESTART_LOSES_QUORUM.finding(cluster.name or "cluster", message, fix=missing_votes_fix(cluster))
+        for name, reason in migration_sources(cluster):
+            yield GUEST_MIGRATING.finding(name, reason)
         if self.disarm_ha:
             yield from disarm_steps.disarm_findings(cluster)
 
@@ -177,12 +171,7 @@ class RestartCorosync(Procedure[RestartPremise]):
         if timers is None:
             raise Refused("the running corosync timers could not be read from any node")
         order = votes.corosync_restart_order(cluster, self.nodes)
-        started = {}
-        for name in order:
-            start = cluster_health.corosync_start_id(cluster, name)
-            if start is None:
-                raise Refused(cluster_health.explain_unknown_start(cluster, name))
-            started[name] = start
+        started = {name: cluster_health.corosync_start_id(cluster, name).value for name in order}
         disarms = order[-1] if self.disarm_ha and disarm_steps.must_disarm_ha(cluster) else ""
         armed = () if disarms or cluster_health.is_ha_disarmed(cluster).met else cluster_health.armed_nodes(cluster)
         device = qdevice.is_qdevice_voting(cluster).met

@@ -83,19 +83,14 @@ def link_is_down_only_at(cluster: Cluster, *, link: int, node: str) -> Verdict:
 
 def block_rule_is_active(cluster: Cluster, *, node: str) -> Verdict:
     """Check that the nftables table that drops the packets exists on *node*."""
-    state = change_checks.rollback_states(cluster).get(node)
-    return (
-        MET
-        if state is not None and state.drops_packets
-        else unmet(f"the link test's nftables rule is not active on {node}")
-    )
+    if cluster.node(node)[FALLBACK].value.drops_packets:
+        return MET
+    return unmet(f"the link test's nftables rule is not active on {node}")
 
 
 def block_rule_is_removed(cluster: Cluster, *, node: str) -> Verdict:
     """Check that *node* confirms that the nftables table that drops the packets is removed."""
-    state = change_checks.rollback_states(cluster).get(node)
-    if state is None:
-        return unmet(f"could not confirm that the link test's nftables rule was removed from {node}")
+    state = cluster.node(node)[FALLBACK].value
     return unmet(f"the link test's nftables rule is still dropping packets on {node}") if state.drops_packets else MET
 
 

@@ -40,7 +40,7 @@ from pvefleet.features.corosync.conf_edit import (
 )
 from pvefleet.features.corosync.totem_keys import UNUSED_WITH_KNET, RequestedSetting
 from pvefleet.model.quorum.timers import configured_links, configured_timers, integer_setting
-from pvefleet.model.quorum.totem import Applies, ConfEdit, LinkTimers, SettingChange, TotemTimers
+from pvefleet.model.quorum.totem import Applies, ConfEdit, LinkTimers, TotemTimers
 
 RECOVERY_LIMIT_MS = 30_000
 """Limit for the sum of the token and consensus timeouts in a cluster that has HA resources."""
@@ -52,20 +52,10 @@ UNCHANGED = "all requested corosync settings already have these values"
 
 @dataclass(frozen=True, slots=True)
 class TotemPlan:
-    """The changes that ``cluster.set-totem`` would make.
+    """The findings of ``cluster.set-totem``, and the edit to write, which is None if nothing changes."""
 
-    Attributes:
-        edit: the edit to write; None if nothing changes, in which case ``conf`` is the old configuration.
-        before: the effective timers before the change; None if a timer is not a number, which is also a finding.
-        after: the effective timers after the change; None in the same case.
-    """
-
-    conf: CorosyncConf
     findings: tuple[Finding, ...]
-    changes: tuple[SettingChange, ...]
     edit: ConfEdit | None
-    before: TotemTimers | None
-    after: TotemTimers | None
 
 
 def plan_totem(
@@ -95,13 +85,12 @@ def plan_totem(
             absent.append(NO_SUCH_LINK.finding(f"link{setting.link}", message))
             continue
         section = _section_of(changed, setting)
-        old = section.get(setting.key.name)
-        if old != setting.value:
+        if section.get(setting.key.name) != setting.value:
             changed = _apply_setting(changed, section, setting)
-            changes.append(SettingChange(setting.name, old, setting.value, setting.key.applies, setting.key.unit))
+            changes.append(setting)
     if not changes:
         nothing = [] if absent else [TOTEM_UNCHANGED.finding(subject, UNCHANGED)]
-        return TotemPlan(conf, (*absent, *nothing), (), None, before, before)
+        return TotemPlan((*absent, *nothing), None)
     new = reparse(with_version(changed, conf.config_version + 1 if version is None else version))
     after = _timers_or_none(new, node_count)
     findings = (
@@ -110,8 +99,8 @@ def plan_totem(
         *timer_or_syntax_findings(new, subject, node_count, ha_managed),
         *_effect_findings(new, changes, _late_link_timers(new, before, after) if links_late else (), after),
     )
-    description = "set " + ", ".join(change.key for change in changes)
-    return TotemPlan(new, findings, tuple(changes), build_edit(description, conf, new), before, after)
+    description = "set " + ", ".join(change.name for change in changes)
+    return TotemPlan(findings, build_edit(description, conf, new))
 
 
 def _section_of(conf: CorosyncConf, setting: RequestedSetting) -> Section:
@@ -234,16 +223,16 @@ def _late_link_timers(
 
 def _effect_findings(
     conf: CorosyncConf,
-    changes: Sequence[SettingChange],
+    changes: Sequence[RequestedSetting],
     late: Sequence[tuple[LinkTimers, LinkTimers]],
     after: TotemTimers | None,
 ) -> Iterator[Finding]:
     subject = conf.cluster_name
-    waiting = [change.key for change in changes if change.applies is Applies.RESTART]
+    waiting = [change.name for change in changes if change.key.applies is Applies.RESTART]
     if waiting:
         message = f"the change to {', '.join(waiting)} takes effect only after corosync is restarted on every node"
         yield SETTING_REQUIRES_RESTART.finding(subject, message)
-    if UNUSED_WITH_KNET in {change.key for change in changes}:
+    if UNUSED_WITH_KNET in {change.name for change in changes}:
         yield TOTEM_WITHOUT_EFFECT.finding(
             subject, f"the corosync setting {UNUSED_WITH_KNET} has no effect with the knet transport"
         )

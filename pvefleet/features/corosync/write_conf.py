@@ -37,9 +37,7 @@ from pvefleet.model.quorum.timers import cluster_timers, configured_timers, deri
 from pvefleet.model.quorum.totem import ConfEdit, Timers
 from pvefleet.model.verdict import MET, Check, Verdict, unmet
 
-_DISK_SPACE_READS = frozenset({COROSYNC_START})
-_STEP_READS = frozenset({COROSYNC, HA, FALLBACK})
-READS = _STEP_READS | _DISK_SPACE_READS
+READS = frozenset({COROSYNC, COROSYNC_START, HA, FALLBACK})
 """The sections that are needed to plan these steps."""
 _POLL_TIMEOUT = 5.0
 """Seconds allowed for polling and for cancelling over a slow connection."""

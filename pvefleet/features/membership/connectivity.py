@@ -184,7 +184,6 @@ def supplement_from_facts(cluster: Cluster, pairs: Pairs) -> Pairs:
         for row in link_rows(cluster, restrict_to_nodelist(cluster).membership)
         if row.state is not LinkState.UNKNOWN
     }
-    nodes = {node.name: node for node in cluster.responding_nodes}
     # The corosync link state of an offline node says nothing about the network.
     offline = frozenset(offline_nodes(restrict_to_nodelist(cluster)))
 
@@ -196,7 +195,9 @@ def supplement_from_facts(cluster: Cluster, pairs: Pairs) -> Pairs:
                 replace(path, heard=up.get((pair.target, pair.source, path.link))) if path.heard is None else path
                 for path in paths
             )
-        return replace(pair, trusted=_ssh_trusted(nodes[pair.source], nodes[pair.target], pair), paths=paths)
+        return replace(
+            pair, trusted=_ssh_trusted(cluster.node(pair.source), cluster.node(pair.target), pair), paths=paths
+        )
 
     return replace(pairs, all=tuple(complete(pair) for pair in pairs.all))
 

@@ -10,7 +10,7 @@ from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.joining import JOIN_OVERWRITES_DATA
 from pvefleet.core.findings.preflight import GUESTS_UNDER_SAME_NODE_NAME
-from pvefleet.core.formatting import count, listed, selector_for
+from pvefleet.core.formatting import count, listed
 from pvefleet.core.storage.types import is_sharing_unknown
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -184,8 +184,3 @@ def inherited_guests(cluster: Cluster, node: ClusterNode, members: Sequence[Clus
         elif guest.vmid not in managed:
             (onboot if needs.onboot else others).append(guest.vmid)
     return InheritedGuests(tuple(onboot), tuple(others), tuple(unverified))
-
-
-def start_command(vmids: Sequence[int]) -> TaskCall:
-    """Return the command that starts these guests."""
-    return TaskCall("guest.start", selector_for(vmids))

@@ -34,6 +34,7 @@ from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Section
+from pvefleet.features.guests.rescue import start_command
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.membership import join_checks as joining
 from pvefleet.features.membership import join_scripts as commands
@@ -43,7 +44,7 @@ from pvefleet.features.membership.delnode import (
     clear_stale_entry_step,
     delnode_step,
 )
-from pvefleet.features.membership.former_guests import DISK_SECTIONS, inherited_guests, start_command
+from pvefleet.features.membership.former_guests import DISK_SECTIONS, inherited_guests
 from pvefleet.features.membership.join_checks import JOIN_TASK
 from pvefleet.features.membership.join_premise import InheritedGuests, JoinPremise, Newcomer
 from pvefleet.features.membership.join_scripts import key_without_comment, member_options
@@ -58,8 +59,6 @@ from pvefleet.model.quorum.timers import cluster_timers, configured_timers, deri
 from pvefleet.model.runs import detached_tasks as detached
 
 _POLL_TIMEOUT = 5.0
-_READS = frozenset({PREFLIGHT, TASKS})
-"""Sections that all steps read, so that the facts that verify one step can be reused by the next step's gate."""
 
 
 class Transport(StrEnum):
@@ -84,7 +83,7 @@ class JoinCluster(Procedure[JoinPremise]):
     """
 
     name: ClassVar[str] = "cluster.join"
-    reads: ClassVar[frozenset[Section]] = _READS | {HA, TRANSFER_NETWORKS, *DISK_SECTIONS}
+    reads: ClassVar[frozenset[Section]] = frozenset({PREFLIGHT, TASKS, HA, TRANSFER_NETWORKS, *DISK_SECTIONS})
     traits = Traits(depends_on=("preflight.authkey",), keeps_backup=True, next_task="cluster.status")
 
     joiners: tuple[Candidate, ...]
@@ -137,8 +136,6 @@ class JoinCluster(Procedure[JoinPremise]):
             raise Refused(
                 f"{sources} cannot reach the API of {seed.name} on TCP port 8006; use --transport ssh instead"
             )
-        if not seed.ssh_keys.is_read or not seed.api_fingerprint.is_read:
-            raise Refused(f"the SSH keys or the certificate fingerprint of {seed.name} could not be read")
         if self.fingerprint and self.fingerprint.upper() != seed.api_fingerprint.value:
             raise Refused(f"--fingerprint does not match the certificate of {seed.name}: {seed.api_fingerprint.value}")
         member_names = {node.pve_name for node in existing}
@@ -398,14 +395,10 @@ def _inherited_guests_advice(outcome: Outcome[JoinPremise]) -> Iterator[NextStep
             )
         if guests.others:
             yield pvefleet_step(f"Start guests of {name} without onboot if you need them", start_command(guests.others))
-    if onboot := _onboot_guests(outcome.premise):
+    if onboot := [vmid for newcomer in outcome.premise.newcomers for vmid in newcomer.guests.onboot]:
         yield pvefleet_step("A join starts no guests. Start the guests that have onboot set", start_command(onboot))
         if outcome.done:
             yield suggest(start_command(onboot))
-
-
-def _onboot_guests(premise: JoinPremise) -> list[int]:
-    return [vmid for newcomer in premise.newcomers for vmid in newcomer.guests.onboot]
 
 
 def _member_address(node: ClusterNode) -> str:

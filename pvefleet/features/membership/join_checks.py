@@ -33,8 +33,7 @@ def join_findings(
 ) -> Iterator[Finding]:
     """Yield the findings for joining *joiners* in order. Leftovers of an interrupted join do not block it.
 
-    *cluster* has all of its nodes in hosts.toml, with PREFLIGHT and HA. *login* is the public key that
-    pvefleet logs in with, or empty if unknown.
+    *login* is the public key that pvefleet logs in with, or empty if unknown.
     """
     pending = pending_joiners(cluster, joiners)
     if pending and not login:
@@ -77,8 +76,7 @@ def join_findings(
 def sole_member_watchdog_findings(cluster_facts: Cluster) -> Iterator[Finding]:
     """Yield a finding if the only member would self-fence should the second node fail to come up.
 
-    *cluster_facts* holds the facts of the cluster's nodes only, with HA. If the cluster does not exist yet, it holds
-    those of the founding node.
+    *cluster_facts* holds the cluster's nodes only or, if the cluster does not exist yet, the founding node.
     """
     if len(cluster_facts.nodes) == 1 and cluster_health.armed_nodes(cluster_facts):
         name = cluster_facts.nodes[0].name
@@ -197,19 +195,15 @@ def has_node_certificate(cluster: Cluster, *, node: str) -> Verdict:
 
 def login_works(cluster: Cluster, *, node: str) -> Verdict:
     """Check that a new SSH login to *node* succeeds."""
-    error = cluster.login_error(node)
-    if not error.is_read:
-        return unmet(f"a new SSH login to {node} has not been tested")
-    return unmet(f"a new SSH login to {node} failed: {error.value}") if error.value else MET
+    error = cluster.login_error(node).value
+    return unmet(f"a new SSH login to {node} failed: {error}") if error else MET
 
 
 def keys_are_authorized(cluster: Cluster, *, node: str, through: str, keys: Collection[str]) -> Verdict:
     """Check that the cluster authorizes all *keys* (``TYPE BASE64``), or that *node* has already been admitted."""
     if is_admitted(cluster, node=node).met:
         return MET
-    accepted = _authorized_keys(cluster, through)
-    if accepted is None:
-        return unmet(f"the authorized SSH keys of {through} could not be read")
+    accepted = cluster.node(through).ssh_keys.value.accepted
     return MET if set(keys) <= accepted else unmet(f"the SSH keys for {node} are not authorized on {through} yet")
 
 
@@ -217,9 +211,7 @@ def key_is_revoked(cluster: Cluster, *, node: str, through: str, key: str) -> Ve
     """Check that the cluster does not authorize *key*, unless *node* is a working member."""
     if is_working_member(cluster, node=node).met:
         return MET
-    accepted = _authorized_keys(cluster, through)
-    if accepted is None:
-        return unmet(f"the authorized SSH keys of {through} could not be read")
+    accepted = cluster.node(through).ssh_keys.value.accepted
     return unmet(f"the SSH key of {node} is still authorized on {through}") if key in accepted else MET
 
 
@@ -259,14 +251,8 @@ def members_see_each_other(cluster: Cluster, *, others: Collection[str]) -> Verd
     """Check that the previous members, *others*, all see each other, so that no other partition can be quorate."""
     ids = {peer.name: peer.nodeid for peer in cluster.membership.peers}
     for name in others:
-        view = cluster.node(name).quorum.or_none
-        if view is None:
-            return unmet(f"corosync on {name} is not responding")
+        view = cluster.node(name).quorum.value
         missing = [other for other in others if ids.get(other) not in {member.nodeid for member in view.members}]
         if missing:
             return unmet(f"the corosync membership of {name} does not include {', '.join(missing)}")
     return MET
-
-
-def _authorized_keys(cluster: Cluster, name: str) -> frozenset[str] | None:
-    return cluster.node(name).ssh_keys.map(lambda keys: keys.accepted).or_none

@@ -62,7 +62,7 @@ def preflight_findings(
     A node that belongs to another cluster is reported by :mod:`.model.nodes.identity`, which every plan includes.
 
     Args:
-        cluster: all of that cluster's nodes in hosts.toml, with PREFLIGHT.
+        cluster: all of that cluster's nodes in hosts.toml.
         joiners: the nodes to join, in order. Nodes that already belong to the cluster get no further checks.
         pairs: the connectivity test results. None if the test was not run; connectivity is then not checked.
         returning: nodes that return to the cluster before the joiners. The caller checks them.

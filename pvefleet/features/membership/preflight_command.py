@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
+from functools import partial
 
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import node_key
-from pvefleet.core.node import Node, Outcome
 from pvefleet.core.report import SuiteTest
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
@@ -41,8 +41,7 @@ def preflight(fleet: Fleet, *, to: str, addresses: Sequence[str], suite: bool) -
         test_nodes = dict.fromkeys(
             (*(candidate.name for candidate in chosen), *(node.name for node in restrict_to_nodelist(cluster).nodes))
         )
-        responding = {node.name for node in cluster.responding_nodes}
-        tests = run_suite([name for name in test_nodes if name in responding])
+        tests = run_suite([name for name in test_nodes if cluster.node(name).responded])
     return preflight_report(cluster, chosen, pairs_found, tests)
 
 
@@ -58,16 +57,14 @@ def require_cluster(fleet: Fleet, to: str) -> None:
 
 
 def run_connectivity_test(fleet: Fleet, cluster: Cluster, chosen: Sequence[Candidate]) -> Pairs:
-    """Run the connectivity test between the members and *chosen*. The facts must include PREFLIGHT."""
+    """Run the connectivity test between the members and *chosen*."""
     test_nodes = select_participants(cluster, chosen)
     if len(test_nodes) < 2:
         return Pairs(())
     connections = {node.name: node for node in fleet.nodes}
     nodes = [connections[participant.name] for participant in test_nodes]
 
-    def on_all(work: Callable[[Node], connectivity.ProbeResult]) -> Sequence[Outcome[connectivity.ProbeResult]]:
-        return fleet.fan_out(work, nodes=nodes, seconds=connectivity.TEST_TIMEOUT)
-
+    on_all = partial(fleet.fan_out, nodes=nodes, seconds=connectivity.TEST_TIMEOUT)
     found = connectivity.probe_all_pairs(
         test_nodes, on_all, nonce=fleet.environment.nonce(), clock=fleet.environment.clock
     )

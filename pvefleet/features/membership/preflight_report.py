@@ -23,7 +23,7 @@ from pvefleet.model.nodes.standing import Standing, cluster_conf, restrict_to_no
 def preflight_report(
     cluster: Cluster, candidates: Sequence[Candidate], pairs: Pairs, suite: Sequence[SuiteTest] = ()
 ) -> PreflightReport:
-    """Build the report. *cluster* has all of its nodes in hosts.toml, with PREFLIGHT and HA."""
+    """Build the report. *cluster* has all of its nodes in hosts.toml."""
     record = cluster_conf(cluster)
     chosen = {candidate.name: candidate.links for candidate in candidates}
     rows = [_row(cluster, node, chosen, record) for node in cluster.nodes]

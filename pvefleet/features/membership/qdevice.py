@@ -41,7 +41,6 @@ from pvefleet.model.quorum.timers import cluster_timers
 from pvefleet.model.runs.detached_tasks import is_not_running, not_failed
 from pvefleet.model.verdict import Check
 
-_READS = frozenset({QNETD, TASKS})
 _POLL_TIMEOUT = 20.0
 _INSTALL_TIMEOUT = 300.0
 _NODE_PACKAGE, _SERVER_PACKAGE = "corosync-qdevice", "corosync-qnetd"
@@ -85,7 +84,7 @@ class _QdeviceChange(Procedure[QdevicePremise]):
         qnetd: the IP address of the QNetd server; empty if there is no QDevice to remove.
     """
 
-    reads: ClassVar[frozenset[Section]] = _READS
+    reads: ClassVar[frozenset[Section]] = frozenset({QNETD, TASKS})
     traits = Traits(keeps_backup=True, status_task="cluster.qdevice-status", next_task="cluster.qdevice-status")
 
     qnetd: str

@@ -75,26 +75,17 @@ _ARCHITECTURE_CODES = frozenset({TWO_NODES_WITHOUT_QDEVICE, EVEN_VOTES, QDEVICE_
 
 def qdevice_report(facts: Cluster) -> QdeviceReport:
     """Build the QDevice report from what the nodes and the QNetd server report."""
-    cluster_membership = facts.membership
-    row = qdevice_row(facts, cluster_membership)
+    status, architecture = status_findings(facts, facts.membership), architecture_findings(facts, facts.membership)
     findings = [
-        *(
-            finding
-            for finding in status_findings(facts, cluster_membership)
-            if finding.code.startswith(_STATUS_PREFIXES)
-        ),
-        *(
-            finding
-            for finding in architecture_findings(facts, cluster_membership)
-            if finding.code in _ARCHITECTURE_CODES
-        ),
+        *(finding for finding in status if finding.code.startswith(_STATUS_PREFIXES)),
+        *(finding for finding in architecture if finding.code in _ARCHITECTURE_CODES),
         *qnetd_checks.foreign_client_findings(facts),
         *qnetd_checks.leftover_findings(facts),
     ]
     server = facts.qnetd.server if facts.qnetd else None
     return QdeviceReport(
         **common_fields(facts, findings),
-        qdevice=row,
+        qdevice=qdevice_row(facts, facts.membership),
         nodes=tuple(_node_row(node, facts.qnetd) for node in facts.responding_nodes if node.qdevice),
         server=QnetdRow(server.hostname, server.runs, tuple(cluster.name for cluster in server.clusters))
         if server

@@ -64,7 +64,7 @@ def qdevice_works(cluster: Cluster, *, address: str) -> bool:
 
 
 def setup_findings(cluster: Cluster, *, install: bool) -> Iterator[Finding]:
-    """Yield the findings for setting up a QDevice; none if it already works. The facts must include QNETD."""
+    """Yield the findings for setting up a QDevice; none if it already works."""
     qnetd_facts = cluster.qnetd_server or _NO_FACTS
     if qdevice_works(cluster, address=qnetd_facts.address):
         return
@@ -162,11 +162,9 @@ def nodes_without_package(cluster: Cluster) -> tuple[str, ...]:
 def qnetd_is_running(cluster: Cluster) -> Verdict:
     """Check that corosync-qnetd is running on the server."""
     qnetd_facts = cluster.qnetd_server or _NO_FACTS
-    return (
-        MET
-        if qnetd_facts.server and qnetd_facts.server.runs
-        else unmet(f"{_SERVICE} is not running on {qnetd_facts.address}")
-    )
+    if qnetd_facts.server and qnetd_facts.server.runs:
+        return MET
+    return unmet(f"{_SERVICE} is not running on {qnetd_facts.address}")
 
 
 def packages_are_ready(cluster: Cluster, *, nodes: Sequence[str]) -> Verdict:

@@ -89,8 +89,7 @@ def are_down_or_unconfigured(cluster: Cluster, *, names: Collection[str]) -> Ver
 def is_down_or_removed(cluster: Cluster, *, node: str) -> Verdict:
     """Check that the node is confirmed down or has left the nodelist, after which no evidence is collected for it."""
     verdict = are_down_or_unconfigured(cluster, names=(node,)) if is_in_nodelist(cluster, node) else MET
-    responded = any(node_facts.name == node and node_facts.responded for node_facts in cluster.nodes)
-    return unmet(f"{node} is still running") if responded and not verdict.met else verdict
+    return unmet(f"{node} is still running") if cluster.node(node).responded and not verdict.met else verdict
 
 
 def is_removed_from_nodelist(cluster: Cluster, *, pve_name: str, staying: Collection[str]) -> Verdict:

@@ -63,7 +63,6 @@ from pvefleet.model.verdict import Check
 _SHUTDOWN_TIMEOUT = 300.0
 """Seconds allowed for a node without guests to shut down and be confirmed off."""
 _POLL_TIMEOUT = 15.0
-_EVIDENCE_READS = frozenset({HA, EVIDENCE})
 
 _CLEAN_UP = shell_script(__package__, "clean_up_node.sh", SINGLE_READ=SINGLE_READ)
 
@@ -81,7 +80,7 @@ class RemoveNode(Procedure[RemovePremise]):
     """
 
     name: ClassVar[str] = "cluster.remove"
-    reads: ClassVar[frozenset[Section]] = _EVIDENCE_READS | {MENTIONS} | READS
+    reads: ClassVar[frozenset[Section]] = READS | {HA, EVIDENCE, MENTIONS}
     traits = Traits(keeps_backup=True, next_task="cluster.status", step_guard=with_provider_gate)
 
     nodes: tuple[str, ...]

@@ -87,12 +87,10 @@ def no_job_targets_another_node(cluster: Cluster, *, jobs: Sequence[str], node: 
     view = quorate_view(cluster)
     if view is None:
         return unmet("replication.cfg could not be read")
-    other = next((job for job in view.jobs if job.id in jobs and effective_target(view, job) != node), None)
-    return (
-        unmet(f"replication job {other.id} replicates to {effective_target(view, other)}, not to {node}")
-        if other
-        else MET
-    )
+    for job in view.jobs:
+        if job.id in jobs and (target := effective_target(view, job)) != node:
+            return unmet(f"replication job {job.id} replicates to {target}, not to {node}")
+    return MET
 
 
 def _passes_or_node_off(cluster: Cluster, *, checks: tuple[Check, ...], leaving: LeavingNode) -> Verdict:

@@ -59,10 +59,7 @@ _SID_PREFIXES = {"qemu": "vm", "lxc": "ct"}
 
 
 def removal_findings(cluster: Cluster, names: Sequence[str], *, dead: bool, provable: bool) -> Iterator[Finding]:
-    """Yield the findings for removing the nodes *names*. See ``RemoveNode`` for *dead* and *provable*.
-
-    The facts must include HA, EVIDENCE, GUESTS, MENTIONS, REPLICATION, GUEST_CONFIGS and ZFS.
-    """
+    """Yield the findings for removing the nodes *names*. See ``RemoveNode`` for *dead* and *provable*."""
     staying = tuple(name for name in expected.online_nodes(cluster) if name not in names)
     if not staying:
         yield NO_MEMBER_WOULD_REMAIN.finding(
@@ -93,12 +90,9 @@ def _dead_node_findings(cluster: Cluster, node: ClusterNode, *, provable: bool) 
     if cluster.standing_of(node.name) in (Standing.MEMBER, Standing.HALF_JOINED):
         finding = NODE_NOT_DEAD.finding(node.name, f"cannot remove {node.name} with --dead: the node is still running")
         # Omitting --dead helps only if nothing blocks the removal of the running node.
-        blocker = next(_running_node_findings(cluster, node, provable=provable), None)
-        yield (
-            replace(finding, evidence=(blocker.message, *blocker.evidence)).with_advice(blocker.advice)
-            if blocker
-            else finding
-        )
+        if blocker := next(_running_node_findings(cluster, node, provable=provable), None):
+            finding = replace(finding, evidence=(blocker.message, *blocker.evidence)).with_advice(blocker.advice)
+        yield finding
     guests = cluster.reported_on(node.name)
     if guests:
         numbers = ", ".join(map(str, guests))

@@ -39,7 +39,6 @@ from pvefleet.model.membership import is_in_nodelist
 from pvefleet.model.nodes.separated import separated_nodes
 from pvefleet.model.runs import detached_tasks
 
-_READS = frozenset({GUESTS, HA, PREFLIGHT, TASKS})
 _POLL_TIMEOUT = 20.0
 _RESET_TIMEOUT = 180.0
 """Timeout of reset.sh. Stopping the services has taken as long as 22 s, and the LRM can be slow to stop."""
@@ -115,7 +114,7 @@ class ResetNode(Procedure[ResetPremise]):
     """
 
     name: ClassVar[str] = "cluster.reset"
-    reads: ClassVar[Reads] = _READS | RemoveNode.reads | kept_guests.READS | {MACHINE_STATES}
+    reads: ClassVar[Reads] = RemoveNode.reads | kept_guests.READS | {GUESTS, HA, MACHINE_STATES, PREFLIGHT, TASKS}
     traits = Traits(keeps_backup=True, edits_cluster_files=False)
 
     node: str

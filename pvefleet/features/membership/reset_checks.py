@@ -63,10 +63,7 @@ _ENABLE_STORAGE = (
 
 
 def reset_findings(cluster: Cluster, name: str) -> Iterator[Finding]:
-    """Yield the findings for resetting the node called *name* in hosts.toml.
-
-    The facts must include GUESTS, GUEST_CONFIGS, HA, PREFLIGHT and TASKS.
-    """
+    """Yield the findings for resetting the node called *name* in hosts.toml."""
     node = cluster.node(name)
     if not node.cluster_files.is_read or not node.known_guests.is_read:
         unread = f"/etc/pve on {name}" if node.responded else name
@@ -95,10 +92,10 @@ def reset_findings(cluster: Cluster, name: str) -> Iterator[Finding]:
             )
     files = node.cluster_files.value.configured
     changed = [f"/etc/pve/{file} will be deleted" for file in DELETED_FILES if file in files]
-    changed += [f"storage {storage} will be disabled" for storage in shared_storages(cluster, name)]
+    shared = shared_storages(cluster, name)
+    changed += [f"storage {storage} will be disabled" for storage in shared]
     if changed:
         message = f"the reset deletes or disables part of the configuration on {name}"
-        shared = shared_storages(cluster, name)
         fix = _ENABLE_STORAGE if shared else ()
         yield RESET_CHANGES_CONFIG.finding(name, message, changed, fix=fix, storage=shared[:1])
 
@@ -242,10 +239,7 @@ def is_standalone(cluster: Cluster, *, node: str) -> Verdict:
         if file.kind is not ProblemKind.ABSENT:
             still = f"{node} still has {label}"
             return unmet(f"could not determine whether {still}" if file.problem else still)
-    files = node_facts.cluster_files.or_none
-    if files is None:
-        return unmet(f"/etc/pve/nodes on {node} could not be read")
-    if files.nodes != (node_facts.pve_name,):
+    if node_facts.cluster_files.value.nodes != (node_facts.pve_name,):
         return unmet(f"/etc/pve/nodes on {node} still has the other nodes' directories")
     state = node_facts.pmxcfs.or_none
     return MET if state is not None and state.writable else unmet(f"/etc/pve on {node} is not writable")

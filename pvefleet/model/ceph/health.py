@@ -123,7 +123,7 @@ def all_pgs_clean(facts: ClusterFacts, *, tolerated: Collection[str] = ()) -> Ve
 
 
 def has_ok_to_stop_answer(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Check that Ceph has answered the ok-to-stop queries for *node*, with yes or no. Requires CEPH_STOP."""
+    """Check that Ceph has answered the ok-to-stop queries for *node*, with yes or no."""
     if ceph_daemons_of(facts, node) is None:
         return unmet(f"could not determine whether {node} runs Ceph OSDs or monitors")
     if not runs_ceph_daemons(facts, node):
@@ -138,7 +138,7 @@ def has_ok_to_stop_answer(facts: ClusterFacts, *, node: str) -> Verdict:
 
 
 def is_ok_to_stop(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Check that Ceph confirms that the OSDs and the monitor of *node* can be stopped. Requires CEPH_STOP."""
+    """Check that Ceph confirms that the OSDs and the monitor of *node* can be stopped."""
     verdict = is_stop_not_refused(facts, node=node)
     return has_ok_to_stop_answer(facts, node=node) if verdict.met else verdict
 

@@ -81,7 +81,7 @@ def build_evidence(
     statement: OperatorStatement | None = None,
     other_nodes: Collection[str] = (),
 ) -> Evidence:
-    """Return the evidence for one node, from *facts* with HA and EVIDENCE and the probed *observations*.
+    """Return the evidence for one node, from *facts* and the probed *observations*.
 
     *other_nodes* are the host names by which a BMC would reveal that it belongs to another server.
     """
@@ -128,9 +128,7 @@ def build_site_evidence(
     # An address behind a gateway or proxy may belong to another host in this cluster's network.
     probes = probes if entry.is_probed_from_here else []
     # Fabric does not connect to a node without a pinned host key, such as one that was listed only after the loss.
-    is_tried = entry.openssh is not None or not any(
-        is_unpinned(node) for node in facts.nodes if node.name == entry.name
-    )
+    is_tried = entry.openssh is not None or not is_unpinned(facts.node(entry.name))
     probes += _login(entry, facts) if is_tried else ()
     for peer in facts.responding_nodes:
         probes += [*_corosync(entry, peer, membership(facts)), *_pmxcfs(entry, peer)]
@@ -193,28 +191,19 @@ def _from_peer(target: Suspect, peer: NodeFacts, peers: Sequence[NodeFacts], kno
 def _login(entry: NodeEntry, facts: ClusterFacts) -> Iterator[ProbeResult]:
     """Yield the result of the SSH login with which every command starts."""
     node = facts.find_node(entry.name)
-    vantage = entry.gateway or WORKSTATION
     if node is None:
         return
     if node.error is None:
-        yield ProbeResult(vantage, ProbeMethod.LOGIN, "", ProbeSign.ALIVE, f"ran commands at {node.via}")
+        sign, why = ProbeSign.ALIVE, f"ran commands at {node.via}"
     elif not isinstance(node.error, Unreachable):
-        yield ProbeResult(
-            vantage, ProbeMethod.LOGIN, "", ProbeSign.ALIVE, f"the SSH login succeeded: {node.error.message}"
-        )
+        sign, why = ProbeSign.ALIVE, f"the SSH login succeeded: {node.error.message}"
     elif node.error.reason in SSH_RESPONDED_REASONS:
-        yield ProbeResult(
-            vantage, ProbeMethod.LOGIN, "", ProbeSign.ALIVE, f"an SSH server responded: {node.error.message}"
-        )
+        sign, why = ProbeSign.ALIVE, f"an SSH server responded: {node.error.message}"
     elif node.error.reason in HOST_RESPONDED_REASONS and not entry.endpoint.is_loopback:
-        yield ProbeResult(
-            vantage, ProbeMethod.LOGIN, "", ProbeSign.ALIVE, f"the host responded to TCP: {node.error.message}"
-        )
+        sign, why = ProbeSign.ALIVE, f"the host responded to TCP: {node.error.message}"
     else:
-        silent = node.error.reason in _SILENT
-        yield ProbeResult(
-            vantage, ProbeMethod.LOGIN, "", ProbeSign.SILENT if silent else ProbeSign.UNKNOWN, node.error.message
-        )
+        sign, why = ProbeSign.SILENT if node.error.reason in _SILENT else ProbeSign.UNKNOWN, node.error.message
+    yield ProbeResult(entry.gateway or WORKSTATION, ProbeMethod.LOGIN, "", sign, why)
 
 
 def _corosync(entry: NodeEntry, peer: NodeFacts, known: Membership) -> Iterator[ProbeResult]:

@@ -19,7 +19,7 @@ def parse_address(text: str) -> Address | None:
 
 
 def own_addresses(node: NodeFacts) -> dict[Address, int]:
-    """Map the node's interface addresses, except loopback, to their MTU. Requires the PREFLIGHT section."""
+    """Map the node's interface addresses, except loopback, to their MTU."""
     interfaces = node[PREFLIGHT].interfaces.or_else(())
     mtus = {parse_address(entry.address): interface.mtu for interface in interfaces for entry in interface.addresses}
     return {address: mtu for address, mtu in mtus.items() if address and not address.is_loopback}

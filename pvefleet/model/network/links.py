@@ -21,17 +21,16 @@ _RESTART_TOLERANCE_SECONDS = 5.0
 
 def link_rows(facts: ClusterFacts, membership: Membership) -> tuple[LinkRow, ...]:
     """Return every configured link from every node to every other node, as its source node reports it."""
-    by_name = {node.name: node for node in facts.nodes}
     rows = []
     for source in membership.peers:
-        node = by_name.get(source.name)
+        node = facts.node(source.name)
         for target in membership.peers:
             if target.nodeid != source.nodeid:
                 rows += [_link_row(node, source, target, number) for number, _ in source.addresses]
     return tuple(sorted(rows, key=lambda row: row.link))
 
 
-def _link_row(node: NodeFacts | None, source: Peer, target: Peer, number: int) -> LinkRow:
+def _link_row(node: NodeFacts, source: Peer, target: Peer, number: int) -> LinkRow:
     return LinkRow(
         link=number,
         source=source.name,
@@ -43,9 +42,9 @@ def _link_row(node: NodeFacts | None, source: Peer, target: Peer, number: int) -
     )
 
 
-def link_state(node: NodeFacts | None, nodeid: int, number: int) -> LinkState:
+def link_state(node: NodeFacts, nodeid: int, number: int) -> LinkState:
     """Return the state that *node* reports for its link *number* to the member *nodeid*."""
-    status = node.links.or_none if node else None
+    status = node.links.or_none
     if status is None:
         return LinkState.UNKNOWN
     peers = (peer for link in status.links if link.number == number for peer in link.peers)
@@ -55,8 +54,8 @@ def link_state(node: NodeFacts | None, nodeid: int, number: int) -> LinkState:
     return LinkState.CONNECTED if state == "connected" else LinkState.DOWN
 
 
-def _mtu(node: NodeFacts | None, nodeid: int, number: int) -> int | None:
-    reach = node.reach.or_none if node and node.reach else None
+def _mtu(node: NodeFacts, nodeid: int, number: int) -> int | None:
+    reach = node.reach.or_none if node.reach else None
     links = (link for peer in (reach.peers if reach else ()) if peer.nodeid == nodeid for link in peer.links)
     return next((link.mtu for link in links if link.number == number and link.connected), None)
 
@@ -130,14 +129,13 @@ def count_link_flaps(
     Two kinds of loss are not counted: one that ended with a start of corosync on the peer, because the peer was down,
     and one that still lasts, because it has its own finding. Nodes that have been removed are left out.
     """
-    by_name = {other.name: other for other in facts.responding_nodes}
     lost: Counter[tuple[int, int]] = Counter()
     for drop in trouble.drops:
         if membership.by_id(drop.peer) is None:
             continue
         still_down = drop.recovered_at is None and link_state(node, drop.peer, drop.link) is LinkState.DOWN
         if not still_down and not _is_due_to_peer_restart(
-            drop, _clock_offset(node), _corosync_start_times(by_name.get(membership.name_of(drop.peer)))
+            drop, _clock_offset(node), _corosync_start_times(facts.node(membership.name_of(drop.peer)))
         ):
             lost[drop.peer, drop.link] += 1
     return lost
@@ -153,10 +151,10 @@ def _is_due_to_peer_restart(drop: LinkDrop, offset: float, starts: Sequence[floa
     return any(since <= start <= until for start in starts)
 
 
-def _corosync_start_times(node: NodeFacts | None) -> tuple[float, ...]:
+def _corosync_start_times(node: NodeFacts) -> tuple[float, ...]:
     """Return the times at which corosync was started on *node*, converted to the local clock."""
-    trouble = node[HEALTH].trouble.or_none if node else None
-    return tuple(start - _clock_offset(node) for start in trouble.starts) if node and trouble else ()
+    trouble = node[HEALTH].trouble.or_none
+    return tuple(start - _clock_offset(node) for start in trouble.starts) if trouble else ()
 
 
 def _clock_offset(node: NodeFacts) -> float:

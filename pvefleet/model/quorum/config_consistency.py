@@ -51,8 +51,7 @@ def config_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
     if outdated:
         evidence = [f"{name} runs config version {version}" for name, version in versions.items()]
         message = "the nodes run different versions of corosync.conf"
-        files = {node.name: node.conf_running_file.or_none for node in facts.responding_nodes}
-        file = files[outdated[0]]
+        file = facts.node(outdated[0]).conf_running_file.or_none
         fix: Fix = ()
         if file is not None and file.conf.config_version == max(versions.values()):
             fix = (

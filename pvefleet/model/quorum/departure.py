@@ -29,7 +29,7 @@ def left_membership_at(facts: ClusterFacts, lost: str) -> int | None:
     formed = {
         ids[node.name]: seen.value
         for node in facts.responding_nodes
-        if node.name in members.main.viewers and node.name in ids and (seen := node.get(EVIDENCE)) and seen.or_none
+        if node.name in members.main.viewers and node.name in ids and (seen := node[EVIDENCE]).or_none
     }
     since = left_all_peers_at(formed, peer.nodeid)
     return None if since is None else int(since)

@@ -39,8 +39,7 @@ def offline_nodes(facts: ClusterFacts) -> tuple[str, ...]:
 def main_quorum_status(facts: ClusterFacts) -> QuorumStatus | None:
     """Return the quorum status that the first node of the main partition reports."""
     members = membership(facts)
-    viewers = members.main.viewers if members.main else ()
-    return next((node.quorum.or_none for node in facts.responding_nodes if node.name in viewers), None)
+    return facts.node(members.main.viewers[0]).quorum.or_none if members.main else None
 
 
 def expected_votes_findings(facts: Cluster, wanted: int) -> Iterator[Finding]:
@@ -88,11 +87,8 @@ def are_confirmed_down(facts: Cluster, *, names: Sequence[str]) -> Verdict:
 
 def has_expected_votes(facts: ClusterFacts, *, votes: int, names: Sequence[str]) -> Verdict:
     """Check that every node in *names* reports *votes* as its expected votes."""
-    views = {node.name: node.quorum.or_none for node in facts.nodes}
     for name in names:
-        status = views.get(name)
-        if status is None:
-            return unmet(f"corosync on {name} is not responding")
+        status = facts.node(name).quorum.value
         if status.expected_votes != votes:
             return unmet(f"expected votes on {name} is {status.expected_votes}, not {votes}")
     return MET
@@ -119,12 +115,6 @@ def qdevice_has_votes(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
         if node.name in names and node.cmap.or_none and node.cmap.value.int("quorum.device.votes") == 0:
             return unmet(f"the votes of the QDevice are set to 0 on {node.name}")
     return MET
-
-
-def were_expected_votes_reset(facts: ClusterFacts, *, votes: int) -> bool:
-    """Return whether corosync's expected votes differ from the *votes* that were set. False if that is unknown."""
-    status = main_quorum_status(facts)
-    return status is not None and status.expected_votes != votes
 
 
 def are_nodes_quorate(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:

@@ -147,5 +147,5 @@ def _is_voteless(node: NodeFacts) -> bool:
 
 def _votes_cast(facts: ClusterFacts, members: Membership) -> int | None:
     viewers = members.main.viewers if members.main else ()
-    views = [node.quorum.value for node in facts.responding_nodes if node.name in viewers and node.quorum.or_none]
+    views = [facts.node(name).quorum.value for name in viewers]
     return next((view.qdevice.votes for view in views if view.qdevice), 0 if views else None)

@@ -159,8 +159,7 @@ def just_booted_finding(node: NodeFacts, pending: str = "is not a cluster member
 
 def _ring_findings(facts: ClusterFacts, membership: Membership, subject: str) -> Iterator[Finding]:
     for part in membership.partitions:
-        views = [(node.name, node.quorum.or_none) for node in facts.responding_nodes if node.name in part.viewers]
-        rings = [(name, view.ring_id) for name, view in views if view]
+        rings = [(name, facts.node(name).quorum.value.ring_id) for name in part.viewers]
         if len({ring for _, ring in rings}) > 1:
             evidence = [f"{name}: ring ID {ring}" for name, ring in rings]
             message = "nodes with the same corosync membership report different ring IDs"
@@ -194,18 +193,12 @@ def _expected_votes_findings(facts: ClusterFacts, membership: Membership, subjec
 
 
 def _runs_other_version(facts: ClusterFacts, part: Partition, version: int | None) -> bool:
-    running = {
-        running_config_version(node)
-        for node in facts.responding_nodes
-        if node.name in part.viewers and node.cmap.or_none
-    }
-    return running != {version}
+    nodes = map(facts.node, part.viewers)
+    return {running_config_version(node) for node in nodes if node.cmap.is_read} != {version}
 
 
 def _quorum_status(facts: ClusterFacts, part: Partition | None) -> QuorumStatus | None:
-    if part is None:
-        return None
-    return next(node.quorum.or_none for node in facts.responding_nodes if node.name == part.viewers[0])
+    return facts.node(part.viewers[0]).quorum.value if part else None
 
 
 def _describe_partition(part: Partition, membership: Membership) -> str:

@@ -220,9 +220,8 @@ def are_link_timers_current(facts: ClusterFacts) -> Verdict:
     """Check that every node runs the knet link timers that follow from its configuration."""
     ask(SETTINGS)
     for node in facts.nodes:
-        conf, cmap = node.conf_running_file.or_none, node.cmap.or_none
-        effective = running_timers(cmap) if cmap else None
-        if conf is None or effective is None:
+        conf, effective = node.conf_running_file.value, running_timers(node.cmap.value)
+        if effective is None:
             return unmet(f"the knet link timers that corosync uses on {node.name} could not be read")
         if effective.links != configured_timers(conf.conf, effective.nodes).links:
             return unmet(f"corosync on {node.name} still uses the knet link timers from before its last reload")

@@ -88,23 +88,6 @@ class Applies(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class SettingChange:
-    """A change of one setting.
-
-    Attributes:
-        key: the name that ``--set`` uses, such as ``token`` or ``interface.1.knet_link_priority``.
-        old, new: the values in the file; None if the setting is absent and the default applies.
-        unit: the unit of the values, such as ``ms``; empty if they have none.
-    """
-
-    key: str
-    old: str | None
-    new: str | None
-    applies: Applies
-    unit: str
-
-
-@dataclass(frozen=True, slots=True)
 class ConfEdit:
     """A complete new corosync.conf, which one reload applies.
 

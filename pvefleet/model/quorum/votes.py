@@ -37,19 +37,14 @@ _LOWEST_WINS = 1
 
 @dataclass(frozen=True, slots=True)
 class VotesLeft:
-    """The votes that one node would count after another node has stopped.
+    """The votes that one node would count after another node has stopped, including the QDevice's.
 
-    Attributes:
-        present: the votes that the node counts now, including the QDevice's.
-        quorate: whether the node would stay quorate.
-        reason: the explanation, unless a simple majority remains.
+    *reason* explains a loss of quorum.
     """
 
-    present: int
-    leaving: int
     left: int
     quorate: bool
-    reason: str
+    reason: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,16 +97,11 @@ def votes_left(status: QuorumStatus, nodeid: int, *, tie_breaker: int | None = N
     staying = [member.nodeid for member in status.members if member.nodeid != nodeid]
     tie = _TIE_BREAKER in status.flags and tie_breaker == _LOWEST_WINS and 2 * left == status.expected_votes
     if not status.quorate:
-        quorate, why = False, "already not quorate"
-    elif left >= status.quorum:
-        # In two_node mode, votequorum has already lowered the quorum to 1, so one node is enough.
-        two_node = _TWO_NODE in status.flags and status.quorum == 1
-        quorate, why = True, "one vote is enough in two_node mode" if two_node else ""
-    elif tie and staying and min(staying) < nodeid:
-        quorate, why = True, "the votes are tied, and auto_tie_breaker favors the remaining lowest node ID"
-    else:
-        quorate, why = False, f"{count(left, 'vote')} would remain, quorum needs {status.quorum}"
-    return VotesLeft(status.total_votes, leaving, left, quorate, why)
+        return VotesLeft(left, False, "already not quorate")
+    # In two_node mode, votequorum has already lowered the quorum to 1. A tie goes to the lowest node ID.
+    if left >= status.quorum or (tie and staying and min(staying) < nodeid):
+        return VotesLeft(left, True)
+    return VotesLeft(left, False, f"{count(left, 'vote')} would remain, quorum needs {status.quorum}")
 
 
 def has_configured_quorum(conf: CorosyncConf, lost: Collection[str], *, has_qdevice: bool = True) -> bool:
@@ -213,7 +203,7 @@ def corosync_restart_order(facts: ClusterFacts, nodes: Sequence[str] = ()) -> tu
 
     Nodes with a released watchdog come first, then nodes whose watchdog is armed or unknown, then the CRM master, and
     finally the node on which pvefleet runs. The order within each class is unchanged. *nodes* defaults to the whole
-    nodelist. Requires the HA section.
+    nodelist.
     """
     members = membership(facts)
     names = tuple(nodes) or tuple(peer.name for peer in members.peers)

@@ -10,17 +10,12 @@ from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 
 def task_on(facts: ClusterFacts, *, node: str, task: str) -> DetachedTask | None:
     """Return a task on *node*, or None if it was never started there or the node could not be read."""
-    return next((candidate for candidate in _tasks(facts, node) or () if candidate.name == task), None)
-
-
-def _tasks(facts: ClusterFacts, node: str) -> tuple[DetachedTask, ...] | None:
-    observation = facts.node(node).get(TASKS)
-    return observation.or_none if observation else None
+    return next((candidate for candidate in facts.node(node)[TASKS].or_else(()) if candidate.name == task), None)
 
 
 def is_not_running(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
     """Check that the task is known not to be running."""
-    if _tasks(facts, node) is None:
+    if not facts.node(node)[TASKS].is_read:
         return unmet(f"the background tasks on {node} could not be read")
     found = task_on(facts, node=node, task=task)
     return (
@@ -40,7 +35,7 @@ def not_failed(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
 
 def queued_task_succeeded(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
     """Check that a queued task has left no record, which means success. A failed task's record gives the reason."""
-    if _tasks(facts, node) is None:
+    if not facts.node(node)[TASKS].is_read:
         return unmet(f"the background tasks on {node} could not be read")
     found = task_on(facts, node=node, task=task)
     if found is None:

@@ -51,8 +51,7 @@ class MarkedShutdown:
 
 def marker_of(node: NodeFacts) -> ShutdownMarker | None:
     """Return the node's marker, or None if it has none or the marker was not read."""
-    seen = node.get(LAST_SHUTDOWN)
-    return seen.or_none if seen else None
+    return node[LAST_SHUTDOWN].or_none
 
 
 def marked_shutdown(facts: ClusterFacts) -> MarkedShutdown | None:

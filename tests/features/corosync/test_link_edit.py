@@ -39,7 +39,7 @@ def confs(start: CorosyncConf, edits: tuple[ConfEdit, ...]) -> list[CorosyncConf
 
 
 def test_add_link_writes_one_address_per_node_and_an_interface_section() -> None:
-    (edit,) = add_link(conf(), 2, addresses(3, 79), priority=5)
+    (edit,) = add_link(conf(), 2, addresses(3, 79))
 
     assert edit.what == "add link 2"
     assert [line for line in edit.diff if line[0] in "+-"] == [
@@ -50,7 +50,6 @@ def test_add_link_writes_one_address_per_node_and_an_interface_section() -> None
         "+  config_version: 4",
         "+  interface {",
         "+    linknumber: 2",
-        "+    knet_link_priority: 5",
         "+  }",
     ]
     assert edit.revert == conf_text(version=5)

@@ -13,7 +13,7 @@ from pvefleet.core.errors import UsageError
 from pvefleet.features.corosync.change_checks import needs_second_reload
 from pvefleet.features.corosync.totem_keys import INTERFACE_KEYS, TOTEM_KEYS, UNSUPPORTED_KEYS, TotemKey, parse_settings
 from pvefleet.features.corosync.totem_plan import TotemPlan, links_follow_late, plan_totem
-from pvefleet.model.quorum.totem import Applies
+from pvefleet.model.quorum.timers import configured_timers
 from tests.support.conf_comments import comments
 from tests.support.corosync_texts import conf_text
 
@@ -21,6 +21,11 @@ from tests.support.corosync_texts import conf_text
 def plan(*settings: str, nodes: int = 3, ha: bool = False, totem: str = "") -> TotemPlan:
     conf = corosync_conf.read(conf_text(nodes, totem=totem))
     return plan_totem(conf, parse_settings(settings), nodes, ha)
+
+
+def written(totem_plan: TotemPlan) -> corosync_conf.CorosyncConf:
+    assert totem_plan.edit is not None
+    return corosync_conf.read(totem_plan.edit.text)
 
 
 def codes(totem_plan: TotemPlan) -> list[str]:
@@ -34,19 +39,10 @@ def test_setting_the_token_changes_only_the_token_and_config_version_lines() -> 
     assert totem_plan.edit is not None
     changed = [line for line in totem_plan.edit.diff if line[0] in "+-"]
     assert changed == ["-  config_version: 3", "+  config_version: 4", "+  token: 5000"]
-    assert totem_plan.edit.version == 4 == totem_plan.conf.config_version
+    assert totem_plan.edit.version == 4 == written(totem_plan).config_version
     assert totem_plan.edit.text.startswith("# ours\n")
-    (change,) = totem_plan.changes
-    assert (change.key, change.old, change.new, change.applies, change.unit) == (
-        "token",
-        None,
-        "5000",
-        Applies.LIVE,
-        "ms",
-    )
-    assert totem_plan.before is not None
-    assert totem_plan.after is not None
-    assert (totem_plan.before.token, totem_plan.after.token, totem_plan.after.consensus) == (3650, 5650, 6780)
+    timers = configured_timers(written(totem_plan))
+    assert (timers.token, timers.consensus) == (5650, 6780)
 
 
 def test_totem_revert_has_the_old_content_and_a_config_version_above_the_new_one() -> None:
@@ -57,7 +53,8 @@ def test_totem_revert_has_the_old_content_and_a_config_version_above_the_new_one
 
 def test_link_timers_need_a_second_reload_only_when_the_token_changes() -> None:
     def late(setting: str, totem: str = "") -> bool:
-        return links_follow_late(corosync_conf.read(conf_text(totem=totem)), plan(setting, totem=totem).conf, 3)
+        old, totem_plan = corosync_conf.read(conf_text(totem=totem)), plan(setting, totem=totem)
+        return links_follow_late(old, written(totem_plan) if totem_plan.edit else old, 3)
 
     assert late("token=5000")
     assert not late("token=5000", "token: 5000\njoin: 50")
@@ -74,28 +71,26 @@ def test_much_shorter_token_warns_that_link_timers_are_too_long_until_the_second
 def test_totem_plan_uses_an_explicitly_requested_config_version() -> None:
     conf = corosync_conf.read(conf_text())
     totem_plan = plan_totem(conf, parse_settings(["token=5000"]), 3, False, version=9)
-    assert totem_plan.conf.config_version == 9
+    assert written(totem_plan).config_version == 9
 
 
 def test_totem_setting_with_an_empty_value_is_removed_from_corosync_conf() -> None:
     totem_plan = plan("consensus=", totem="consensus: 9000")
-    assert totem_plan.conf.section("totem").get("consensus") is None
-    assert [(change.old, change.new) for change in totem_plan.changes] == [("9000", None)]
+    assert written(totem_plan).section("totem").get("consensus") is None
     assert codes(totem_plan) == []
 
 
 @pytest.mark.parametrize("settings", [("token=5000",), ("consensus=",), ("token=5000", "consensus=")])
 def test_totem_plan_has_no_edit_if_the_settings_already_have_the_requested_values(settings: tuple[str, ...]) -> None:
     totem_plan = plan(*settings, totem="token: 5000")
-    assert (codes(totem_plan), totem_plan.changes, totem_plan.edit) == (["TOT-I-0010"], (), None)
-    assert totem_plan.conf.config_version == 3
+    assert (codes(totem_plan), totem_plan.edit) == (["TOT-I-0010"], None)
 
 
 def test_per_link_setting_is_written_to_the_interface_section_of_its_link() -> None:
     totem_plan = plan("interface.1.knet_link_priority=20")
-    (interface,) = [section for section in totem_plan.conf.interfaces if section.number == 1]
+    (interface,) = [section for section in written(totem_plan).interfaces if section.number == 1]
     assert dict(interface.settings)["knet_link_priority"] == "20"
-    assert len(totem_plan.conf.interfaces) == 2
+    assert len(written(totem_plan).interfaces) == 2
 
 
 def test_per_link_setting_creates_a_missing_interface_section() -> None:
@@ -114,10 +109,6 @@ def test_per_link_setting_is_refused_for_a_link_that_does_not_exist() -> None:
 def test_totem_plan_names_the_settings_that_take_effect_only_after_a_restart() -> None:
     totem_plan = plan("link_mode=active", "token=4000", "heartbeat_failures_allowed=2", "max_network_delay=60")
     waiting = ("link_mode", "heartbeat_failures_allowed", "max_network_delay")
-    assert {change.key: change.applies for change in totem_plan.changes} == {
-        **dict.fromkeys(waiting, Applies.RESTART),
-        "token": Applies.LIVE,
-    }
     (note,) = [finding for finding in totem_plan.findings if finding.code == "TOT-I-0008"]
     assert note.message.startswith(f"the change to {', '.join(waiting)} takes effect only after")
 
@@ -169,12 +160,10 @@ def test_totem_plan_refuses_an_inline_comment_unless_the_change_replaces_that_li
     broken = "token: 5000 # more"
     totem_plan = plan("join=60", totem=broken)
     assert codes(totem_plan) == ["EDT-E-0005"]
-    assert totem_plan.after is None
 
     totem_plan = plan("token=5000", totem=broken)
     assert codes(totem_plan) == []
-    assert totem_plan.before is None
-    assert totem_plan.after is not None
+    assert configured_timers(written(totem_plan)).token == 5650
 
 
 @pytest.mark.parametrize(
@@ -249,18 +238,18 @@ def test_any_totem_plan_changes_only_the_named_keys_and_is_idempotent(
     conf = corosync_conf.read(text)
     totem_plan = plan_totem(conf, parse_settings([f"{key}={value}" for key, value in wanted.items()]), nodes, ha)
 
-    assert totem_plan.conf.nodes == conf.nodes
-    assert totem_plan.conf.section("quorum").settings() == conf.section("quorum").settings()
-    assert comments(totem_plan.conf) == comments(conf)
     if totem_plan.edit is None:
-        assert totem_plan.conf == conf
         return
-    assert corosync_conf.read(totem_plan.edit.text) == totem_plan.conf
-    assert totem_plan.conf.config_version == conf.config_version + 1
+    assert written(totem_plan).nodes == conf.nodes
+    assert written(totem_plan).section("quorum").settings() == conf.section("quorum").settings()
+    assert comments(written(totem_plan)) == comments(conf)
+    assert written(totem_plan).config_version == conf.config_version + 1
     assert corosync_conf.read(totem_plan.edit.revert).config_version == conf.config_version + 2
-    assert not corosync_conf.objections(totem_plan.conf)
+    assert not corosync_conf.objections(written(totem_plan))
     lines = difflib.ndiff(text.splitlines(), totem_plan.edit.text.splitlines())
     touched = {line[2:].strip().partition(":")[0] for line in lines if line[0] in "+-"}
     assert touched <= {"config_version", *(key.rpartition(".")[2] for key in wanted)}
-    again = plan_totem(totem_plan.conf, parse_settings([f"{key}={value}" for key, value in wanted.items()]), nodes, ha)
+    again = plan_totem(
+        written(totem_plan), parse_settings([f"{key}={value}" for key, value in wanted.items()]), nodes, ha
+    )
     assert again.edit is None, "applying the same settings again changes nothing"

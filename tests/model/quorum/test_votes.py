@@ -105,7 +105,6 @@ def test_votes_left_gives_the_remaining_votes_and_quorum_after_a_node_stops(
 ) -> None:
     after = votes_left(view, stops)
     assert (after.left, after.quorate) == (left, quorate)
-    assert after.present - after.leaving == after.left
     assert quorate or after.reason
 
 

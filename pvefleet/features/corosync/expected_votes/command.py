@@ -49,22 +49,17 @@ class HoldExpectedVotes(RepeatedChange):
     procedure: SetExpectedVotes
 
     def run(self, fleet: Fleet, options: ChangeOptions) -> Any:
-        return hold_expected_votes(fleet, self, options)
+        """Set expected votes, and set them again after each reset, with new evidence that the other nodes are down.
 
-
-def hold_expected_votes(fleet: Fleet, request: HoldExpectedVotes, options: ChangeOptions) -> Any:
-    """Set expected votes, and set them again after each reset, with new evidence that the other nodes are down.
-
-    The operator's statements must remain true while this runs. It ends normally when an offline node rejoins. It ends
-    with an error if the nodes are no longer confirmed down, or if one of them rejoined between two polls: a node that
-    is isolated again looks the same as one that is off, but the statement about it is no longer true.
-    """
-    first = run_change(fleet, request.procedure, options)
-    if options.plan or first.exit_code:
-        return first
-    return _hold_loop(
-        fleet, request.procedure, replace(options, yes=True, confirm=request.procedure.confirmation(None).text), first
-    )
+        The operator's statements must remain true while this runs. It ends normally when an offline node rejoins. It
+        ends with an error if the nodes are no longer confirmed down, or if one of them rejoined between two polls: a
+        node that is isolated again looks the same as one that is off, but the statement about it is no longer true.
+        """
+        first = run_change(fleet, self.procedure, options)
+        if options.plan or first.exit_code:
+            return first
+        confirmed = replace(options, yes=True, confirm=self.procedure.confirmation(None).text)
+        return _hold_loop(fleet, self.procedure, confirmed, first)
 
 
 def _hold_loop(fleet: Fleet, procedure: SetExpectedVotes, options: ChangeOptions, first: Any) -> Iterator[Any]:
@@ -83,7 +78,8 @@ def _hold_loop(fleet: Fleet, procedure: SetExpectedVotes, options: ChangeOptions
         if rejoined := [name for name in expected.online_nodes(cluster) if name not in names]:
             present_note(f"stopped holding expected votes: {', '.join(rejoined)} rejoined the cluster")
             return
-        if not expected.were_expected_votes_reset(cluster, votes=procedure.votes):
+        status = expected.main_quorum_status(cluster)
+        if status is None or status.expected_votes == procedure.votes:
             refusals = 0
             continue
         for name, departure_time in offline_since.items():

@@ -19,7 +19,7 @@ from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.features.corosync.expected_votes import command as module
-from pvefleet.features.corosync.expected_votes.command import HoldExpectedVotes, hold_expected_votes
+from pvefleet.features.corosync.expected_votes.command import HoldExpectedVotes
 from pvefleet.features.corosync.expected_votes.procedure import SetExpectedVotes
 from pvefleet.transport.environment import Environment
 from tests.support.in_memory.world import World
@@ -85,7 +85,7 @@ class Scenario:
         fleet = ModelFleet(
             ScriptedEnvironment({}, False, then=iter(events)), "lab", entries, entries, (), Policy(), world=self.world
         )
-        return hold_expected_votes(fleet, HOLD, options)
+        return HOLD.run(fleet, options)
 
     def reload(self) -> None:
         self.world.expected = None
