@@ -81,7 +81,7 @@ def taken_over_guests(site: Cluster, source: str) -> list[int]:
 
 
 def other_site_findings(cluster: Cluster) -> Iterator[Finding]:
-    """Yield the state of the guests that exist at two sites. The facts need their configurations and those sites."""
+    """Yield the state of the guests that exist at two sites."""
     own = SiteGuests(cluster).by_vmid
     by_site: dict[str, dict[SiteGuest, SiteLink]] = {}
     for guest in cluster.guests:

@@ -24,7 +24,7 @@ _PROPAGATION_SECONDS = 60.0
 
 
 def run_findings(cluster: Cluster) -> Iterator[Finding]:
-    """Yield one finding for each run that holds a lease. Yield nothing unless the facts include the RUNS section."""
+    """Yield one finding for each run that holds a lease."""
     held: dict[str, dict[str, HeldRun]] = {}
     for name, lease in cluster.leases.items():
         held.setdefault(lease.run, {})[name] = lease

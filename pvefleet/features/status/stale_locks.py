@@ -32,7 +32,7 @@ _HELD_FROM_OTHER_NODES = CLONE_LOCKS | {"migrate"}
 
 
 def stale_lock_findings(cluster: Cluster) -> Iterator[Finding]:
-    """Yield the findings about locks that no task holds. The facts need GUESTS and MACHINE_STATES."""
+    """Yield the findings about locks that no task holds."""
     for guest in _suspects(cluster):
         yield from lock_findings(cluster, guest)
 

@@ -58,7 +58,7 @@ def nodes_to_read(cluster: Cluster, failures: Sequence[Failure]) -> list[str]:
 
 
 def with_suspect_evidence(cluster: Cluster, findings: Sequence[Finding]) -> tuple[Finding, ...]:
-    """Return *findings* with their suspects, each of which is shown once. The facts need CHANGES."""
+    """Return *findings* with their suspects, each of which is shown once."""
     states, failures = node_states(cluster), searched_failures(cluster, findings)
     result, shown = list(findings), list[Change | Difference]()
     now = max((state.now for state in states.values()), default=0.0)

@@ -42,7 +42,7 @@ class CheckOutcome:
 
 
 def boot_checks(cluster: Cluster, node: ClusterNode) -> Mapping[str, CheckOutcome]:
-    """Return the outcome of each check by its name. The facts must hold :data:`READS`."""
+    """Return the outcome of each check by its name."""
     boot, files, name = node.kernels, node[BOOT_FILES], node.name
     config, interfaces, nics = node.network_files, node.interfaces, node[BOOT_NICS]
     kernel = kernel_of(node) or ""

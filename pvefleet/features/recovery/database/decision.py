@@ -66,7 +66,7 @@ class Decision:
 
 
 def decide(cluster: Cluster, node: ClusterNode, request: SourceRequest) -> Decision:
-    """Return the source for *node*. The facts must include DATABASE_CHECK, EVIDENCE, GUESTS and HA."""
+    """Return the source for *node*."""
     seen = node[DATABASE_CHECK]
     if not seen.is_read:
         message = f"the database of {node.name} could not be checked"

@@ -51,7 +51,6 @@ from pvefleet.model.replicas.unreplicated import rejoin_refusals
 from pvefleet.model.runs import detached_tasks
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
 
-_STEP_READS = frozenset({DATABASE_CHECK, TASKS})
 _TASK_SECONDS = 2 * swap_program.HA_STOP_SECONDS + swap_program.START_SECONDS + 210.0
 _UPLOAD_SECONDS = 120.0
 _BACKUP_SECRET = "config.db of the backup"
@@ -106,7 +105,9 @@ class RepairDatabase(Procedure[RepairPremise]):
     """
 
     name: ClassVar[str] = "node.repair-db"
-    reads: ClassVar[frozenset[Section]] = _STEP_READS | {EVIDENCE, GUESTS, HA, REPLICATION, MACHINE_STATES}
+    reads: ClassVar[frozenset[Section]] = frozenset(
+        {DATABASE_CHECK, TASKS, EVIDENCE, GUESTS, HA, REPLICATION, MACHINE_STATES}
+    )
     traits = Traits(next_task="cluster.status", edits_cluster_files=False)
 
     node: str
@@ -304,9 +305,8 @@ class RepairDatabase(Procedure[RepairPremise]):
 
 def _new_owners(cluster: Cluster, decision: Decision, damaged: DatabaseCopy) -> dict[int, str]:
     """Return the owner of each guest in the new database."""
-    peers = (cluster.responding_node(name) for name in decision.peers)
-    for peer in peers:
-        if peer and peer.known_guests.is_read:
+    for peer in map(cluster.node, decision.peers):
+        if peer.known_guests.is_read:
             return {guest.vmid: guest.node for guest in peer.known_guests.value}
     return guest_owners((decision.backup.copy if decision.backup and decision.backup.copy else damaged).files)
 
@@ -387,9 +387,6 @@ def _has_ended_in(cluster: Cluster, node: str, repair: str, states: tuple[str, .
 def is_intact(cluster: Cluster, *, node: str) -> Verdict:
     """Check that pmxcfs is running on *node*, and that its database has no defects."""
     node_facts = cluster.node(node)
-    check = node_facts[DATABASE_CHECK].or_none
-    if check is None:
-        return unmet(f"the database of {node} could not be checked")
-    if check.copy.defects:
-        return unmet(f"the database of {node} is damaged: {check.copy.defects[0]}")
+    if defects := node_facts[DATABASE_CHECK].value.copy.defects:
+        return unmet(f"the database of {node} is damaged: {defects[0]}")
     return MET if sources.is_mounted(node_facts) else unmet(f"/etc/pve is not mounted on {node}")

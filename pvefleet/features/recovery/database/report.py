@@ -69,9 +69,7 @@ class DatabaseReport(ClusterReport):
 
     nodes: tuple[DatabaseRow, ...]
 
-    @property
-    def scope(self) -> str:
-        return "the pmxcfs database"
+    scope = "the pmxcfs database"
 
 
 def database_report(cluster: Cluster, names: Sequence[str]) -> DatabaseReport:

@@ -119,7 +119,7 @@ def task_succeeded(cluster: Cluster, *, node: str, task: str, receipts: Sequence
 
 
 def has_damaged_archive(cluster: Cluster, guest: RestoredGuest) -> bool:
-    """Return whether the guest's last task has found its archive damaged. The facts must hold TASKS."""
+    """Return whether the guest's last task has found its archive damaged."""
     record = detached_tasks.task_on(cluster, node=guest.node, task=f"restore-{guest.vmid}")
     return record is not None and (record.last_line.startswith(DAMAGED) or is_archive_damage(record.failure_line))
 
@@ -139,7 +139,7 @@ def volumes_are_renamed(cluster: Cluster, *, volumes: Sequence[OldVolume], back:
 
 
 def no_native_restore_runs(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
-    """Check that no Proxmox VE task is restoring *vmid* on *node*. The facts must hold GUEST_MARKS.
+    """Check that no Proxmox VE task is restoring *vmid* on *node*.
 
     Such a task can outlive the script that started it. When it fails, it deletes the configuration and the volumes of
     the VMID by name, whichever guest they belong to by then.

@@ -166,9 +166,10 @@ def points_to_read(
     cluster: Cluster, vmids: Sequence[int], options: RestoreOptions, kept: Mapping[int, str] | None = None
 ) -> Iterator[RestorePoint]:
     """Yield the restore points whose configuration :func:`choose_backups` needs."""
-    existing = {guest.vmid for guest in cluster.guests}
     for vmid, point in newest_points(cluster, vmids, options, kept).items():
-        older = None if vmid in existing and not options.source else _previous_point(cluster, options, point)
+        older = (
+            None if vmid in cluster.guests_by_vmid and not options.source else _previous_point(cluster, options, point)
+        )
         yield from (wanted for wanted in (point, older) if wanted and not wanted.lacks_key)
 
 

@@ -96,12 +96,10 @@ def decide_restore(
         cluster, [guest.vmid for guest in replaced if guest.start and not guest.link]
     )
     decision.taken_over.sort()
-    existing = cluster.guests
     to_hold = {guest.vmid for guest in decision.guests if guest.needs_hold}
-    decision.findings += planner.placer.overcommit_findings(existing)
-    decision.findings += originals.disabled_backup_jobs_findings(
-        cluster, [guest for guest in existing if guest.vmid in to_hold]
-    )
+    decision.findings += planner.placer.overcommit_findings(cluster.guests)
+    held = [guest for guest in cluster.guests if guest.vmid in to_hold]
+    decision.findings += originals.disabled_backup_jobs_findings(cluster, held)
     return decision
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from datetime import UTC, datetime
 
 from pvefleet.core.advice import native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
@@ -26,6 +25,7 @@ from pvefleet.features.guests.selector import Candidate, Selection, Selector, Se
 from pvefleet.features.guests.sources.archive_configs import ArchiveConfig
 from pvefleet.features.guests.sources.backups import UNKNOWN_FINGERPRINT, KeyState, RestorePoint, Verification
 from pvefleet.features.recovery.guest_restore.listing_report import GuestBackups, GuestBackupsReport, ListedBackup
+from pvefleet.features.recovery.guest_restore.options import format_time
 from pvefleet.features.reporting.fields import common_fields
 from pvefleet.model.cluster import Cluster
 
@@ -60,12 +60,11 @@ def backup_list(
     """Return the report of ``guest.backups``.
 
     Args:
-        cluster: must hold GUEST_CONFIGS and RESTORE_POINTS, and also GUESTS if the selector uses the run state.
         configs: the configurations that were read from the backups of deleted guests, by VMID.
         on: list only the backups that one of these nodes can read.
     """
     found, inventory = restore_points(cluster), cluster.guest_inventory
-    selection, existing = _select(cluster, selector, configs), {guest.vmid: guest for guest in inventory.guests}
+    selection, existing = _select(cluster, selector, configs), cluster.guests_by_vmid
     now = cluster.polled_at
     guests, shown = [], []
     for vmid in selection.vmids:
@@ -96,8 +95,9 @@ def backup_list(
 
 
 def _deleted_guests(cluster: Cluster) -> dict[int, tuple[RestorePoint, ...]]:
-    existing = {guest.vmid for guest in cluster.guests}
-    return {vmid: points for vmid, points in restore_points(cluster).by_vmid.items() if vmid not in existing}
+    return {
+        vmid: points for vmid, points in restore_points(cluster).by_vmid.items() if vmid not in cluster.guests_by_vmid
+    }
 
 
 def _deleted_name(points: Sequence[RestorePoint], config: ArchiveConfig | None) -> str | None:
@@ -130,7 +130,7 @@ def _listed_backup(point: RestorePoint, now: int) -> ListedBackup:
     return ListedBackup(
         volid=point.volid,
         type=point.type,
-        taken_at=f"{datetime.fromtimestamp(point.taken, UTC):%Y-%m-%dT%H:%M:%SZ}",
+        taken_at=format_time(point.taken),
         age_seconds=max(now - point.taken, 0),
         size_bytes=point.size,
         storage=point.storage,
@@ -147,7 +147,7 @@ def _listed_backup(point: RestorePoint, now: int) -> ListedBackup:
 def _gap_finding(cluster: Cluster, gap: ListingGap) -> Finding:
     if gap.is_not_saved:
         return SOURCE_NOT_RECORDED.finding("file", "the saved file does not list the backups", ["restore-points"])
-    is_reachable = any(node.name == gap.node for node in cluster.responding_nodes)
+    is_reachable = cluster.node(gap.node).responded
     fix = _SET_PASSWORD if gap.lacks_password else () if is_reachable else _REACH_NODE
     return BACKUPS_UNLISTED.finding(gap.storage or gap.node, gap.reason, fix=fix, node=gap.node, storage=gap.storage)
 

@@ -67,10 +67,8 @@ def restore_advice(
     outcome: Outcome[Premise], backups: Mapping[int, ChosenBackup], options: RestoreOptions, key: str
 ) -> Iterator[NextStep]:
     """Yield the advice of ``guest.restore``."""
-    guests, cluster = (
-        outcome.premise.guests,
-        outcome.observe(frozenset({TASKS, GUEST_CONFIGS})) if outcome.observe else None,
-    )
+    guests = outcome.premise.guests
+    cluster = outcome.observe(frozenset({TASKS, GUEST_CONFIGS})) if outcome.observe else None
     lanes = [_Progress(guest, outcome) for guest in guests]
     if cluster:
         yield from leftover_notes(cluster, guests, key)
@@ -94,7 +92,8 @@ def restore_advice(
         yield suggest(outcome.resume_command)
     unstarted = (lane.guest for lane in lanes if lane.failed("start") and not lane.failed(*_BEFORE_START))
     if vmids := [guest.vmid for guest in unstarted if guest.link]:
-        yield suggest(command_to_start_held(vmids, options))
+        # The command checks the other cluster again, and then starts and releases the guests.
+        yield suggest(TaskCall("guest.start", _selector(vmids)).stating_off(options.off))
 
 
 def kept_notes(guests: Sequence[RestoredGuest], key: str) -> Iterator[NextStep]:
@@ -192,7 +191,7 @@ def _attach_notes(guest: RestoredGuest, backup: ChosenBackup) -> Iterator[NextSt
 
 
 def leftover_notes(cluster: Cluster, guests: Sequence[RestoredGuest], key: str) -> Iterator[NextStep]:
-    """Yield a note for each volume that a failed restore has left. The facts must hold TASKS and GUEST_CONFIGS."""
+    """Yield a note for each volume that a failed restore has left."""
     read = {node.name for node in cluster.responding_nodes if node.detached_tasks.is_read}
     if unread := sorted({guest.node for guest in guests} - read):
         yield native_step(
@@ -225,11 +224,6 @@ def command_for_damaged_backup(backup: ChosenBackup, options: RestoreOptions) ->
     if backup.previous is None:
         return TaskCall("guest.backups", backup.listed_vmid)
     return options.command_for(backup.listed_vmid, before=backup.taken)
-
-
-def command_to_start_held(vmids: Sequence[int], options: RestoreOptions) -> TaskCall:
-    """Return the command that checks the other cluster again, and then starts and releases the guests."""
-    return TaskCall("guest.start", _selector(vmids)).stating_off(options.off)
 
 
 def describe_taken_over(decision: Decision, cluster: Cluster) -> str:

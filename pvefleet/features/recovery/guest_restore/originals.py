@@ -225,10 +225,7 @@ def disabled_backup_jobs_findings(cluster: Cluster, held: Sequence[Guest]) -> It
 
 
 def use_of_vmid(cluster: Cluster, vmid: int) -> str:
-    """Return a clause that says what uses a VMID; empty if nothing is known to.
-
-    The facts must hold GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS and HELD_GUESTS.
-    """
+    """Return a clause that says what uses a VMID; empty if nothing is known to."""
     if owner := confirmed_owners(cluster).or_else({}).get(vmid):
         return f"guest {vmid} exists on {owner}"
     if not (stopped := checks.runs_nowhere(cluster, vmid=vmid)).met:
@@ -292,7 +289,7 @@ def _why_dead_owner_may_run(cluster: Cluster, owner: str) -> tuple[str, Fix] | N
 
 
 def surviving_disks_finding(cluster: Cluster, guest: Guest, storages: Mapping[str, Storage]) -> Finding | None:
-    """Return a finding if any disk of a held guest exists, or may exist. The facts must hold HELD_VOLUMES."""
+    """Return a finding if any disk of a held guest exists, or may exist."""
     if guest.conf and (unavailable := unavailable_for_guest(cluster, guest.node, guest.vmid)):
         message = f"guest {guest.vmid} is held, and may have disks that are newer than the backup: {unavailable.why}"
         fix = (manual_step("restore the guest without --held", condition=POOL_IS_LOST), *unavailable.fix)

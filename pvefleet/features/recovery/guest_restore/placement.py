@@ -66,7 +66,7 @@ class Placement:
 class Placer:
     """Places guests one after another, and keeps account of the memory and storage space that they take.
 
-    *facts* must hold ROOM. *to* and *storage* are the values of ``--to`` and ``--storage``.
+    *to* and *storage* are the values of ``--to`` and ``--storage``.
     """
 
     def __init__(self, cluster: Cluster, storages: Mapping[str, Storage], *, to: str, storage: str) -> None:

@@ -227,7 +227,6 @@ class _GuestSteps:
 
     def _hold(self) -> ActionStep:
         guest = self.guest
-        node_down = self._old_node_down()
         before: list[Command] = []
         done: list[Check] = []
         if guest.is_takeover:
@@ -239,7 +238,7 @@ class _GuestSteps:
             id=f"hold/{guest.vmid}",
             by=NAME,
             site=guest.interim_hold if guest.old else guest.held_for,
-            gate=(self._stopped(), self._owned_by(guest.old.node if guest.old else ""), *node_down),
+            gate=(self._stopped(), self._owned_by(guest.old.node if guest.old else ""), *self._old_node_down()),
             gate_timeout=_GATE_TIMEOUT,
             before=before,
             done=done,
@@ -287,8 +286,6 @@ class _GuestSteps:
 
     def _set_aside(self, revert: Revert) -> ActionStep:
         guest, old = self.guest, self.guest.old
-        node_down = self._old_node_down()
-        no_task = self._original_is_idle()
         replicates = old is not None and not old.offline and bool(guest.volumes)
         idle = (partial(checks.is_not_replicating, vmid=guest.vmid, node=old.node),) if old and replicates else ()
         parts = (*(["configuration"] if old else []), *(["ZFS volumes"] if guest.volumes else []))
@@ -299,9 +296,9 @@ class _GuestSteps:
                 self._writable(),
                 self._stopped(),
                 _final(self._owned_by("", old.node if old else "")),
-                *map(_final, (*self._still_held(), *node_down)),
+                *map(_final, (*self._still_held(), *self._old_node_down())),
                 *idle,
-                *no_task,
+                *self._original_is_idle(),
             ),
             gate_timeout=_SYNC_TIMEOUT if replicates else _GATE_TIMEOUT,
             act=tuple(self.commands.set_aside()),

@@ -28,7 +28,7 @@ def have_state(cluster: Cluster, *, node: str, jobs: Sequence[str], disabled: bo
 
 
 def is_safe_to_enable(cluster: Cluster, *, job: str) -> Verdict:
-    """Check that a run of *job* would destroy nothing on its target. The facts must hold COMPARISON_READS."""
+    """Check that a run of *job* would destroy nothing on its target."""
     view, held = cluster.replication, held_guests(cluster).or_none
     entry = view.jobs_by_id.get(job)
     if entry is None or held is None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -25,6 +24,7 @@ from pvefleet.features.recovery.node_restore.network import NetworkPlan, network
 from pvefleet.features.recovery.sources.node_restore import HELD_VOLUMES, RESTORE_STATE, RestoreState
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import in_no_cluster, own_conf
+from pvefleet.model.network.addresses import parse_address
 from pvefleet.model.node import ClusterNode
 
 
@@ -80,12 +80,7 @@ def awaits_quorum(node: ClusterNode) -> bool:
 
 def ip_addresses(addresses: Iterable[str]) -> tuple[str, ...]:
     """Return the IP addresses among *addresses* in their canonical form, without duplicates and loopback addresses."""
-    found = []
-    for text in addresses:
-        try:
-            found.append(ipaddress.ip_address(text))
-        except ValueError:
-            continue
+    found = filter(None, map(parse_address, addresses))
     return tuple(dict.fromkeys(str(address) for address in found if not address.is_loopback))
 
 

@@ -33,9 +33,10 @@ from pvefleet.features.recovery.node_restore.situation import (
     addresses_on,
     ip_addresses,
     is_empty_and_alone,
+    is_running_member,
     state_of,
 )
-from pvefleet.features.recovery.sources.node_restore import DIRECTORY
+from pvefleet.features.recovery.sources.node_restore import DIRECTORY, RESTORE_STATE
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
 from pvefleet.model.runs import detached_tasks
@@ -56,22 +57,17 @@ _SHORT_TIMEOUT, _LONG_TIMEOUT = 30.0, 300.0
 
 def has_stage(cluster: Cluster, *, node: str, stages: Sequence[str], attempt: str = "") -> Verdict:
     """Check that *node* has recorded one of *stages*; for this *attempt*, if it is given."""
-    state = state_of(cluster.node(node))
-    if state is None:
-        return unmet(f"{node} could not be read")
+    state = cluster.node(node)[RESTORE_STATE].value
     is_complete = attempt in ("", state.attempt) and not state.stages.isdisjoint(stages)
     return MET if is_complete else unmet(f"{node} has not completed this step")
 
 
 def is_staged(cluster: Cluster, *, node: str, attempt: str, wanted: bool = True) -> Verdict:
     """Check that the files of this attempt are on *node* or, unless *wanted*, that they are not."""
-    state = state_of(cluster.node(node))
-    if state is None:
-        return unmet(f"{node} could not be read")
-    is_there = state.has_payload and state.attempt == attempt
-    return (
-        MET if is_there == wanted else unmet(f"the files from the backup are {'not' if wanted else 'still'} on {node}")
-    )
+    state = cluster.node(node)[RESTORE_STATE].value
+    if (state.has_payload and state.attempt == attempt) == wanted:
+        return MET
+    return unmet(f"the files from the backup are {'not' if wanted else 'still'} on {node}")
 
 
 def _has_backup(_cluster: Cluster) -> Verdict:
@@ -89,7 +85,7 @@ def is_old_node_absent(cluster: Cluster, *, node: str) -> Verdict:
 def is_source_unchanged(cluster: Cluster, *, source: str, fingerprint: str) -> Verdict:
     """Check that the member still runs with the corosync.conf and authkey that the node gets."""
     member = cluster.node(source)
-    if not member.quorum.is_read or not member.conf_cluster_file.is_read:
+    if not is_running_member(member):
         return unmet(f"corosync or pmxcfs on {source} does not respond")
     if identity_of(member) != fingerprint:
         return failed_permanently(
@@ -161,10 +157,8 @@ def _stage_argv(stage: str) -> tuple[str, ...]:
 
 
 def _probe(node: str, addresses: Sequence[str]) -> tuple[Command, ...]:
-    argv, note = (
-        ("/bin/sh", "-c", PING, "pvefleet-ping", *addresses),
-        f"check that nothing responds at {listed(addresses)}",
-    )
+    argv = ("/bin/sh", "-c", PING, "pvefleet-ping", *addresses)
+    note = f"check that nothing responds at {listed(addresses)}"
     return (Command(node, argv, _SHORT_TIMEOUT, note=note, may_refuse=True),) if addresses else ()
 
 
