@@ -122,10 +122,13 @@ def all_configs_valid(facts: ClusterFacts) -> Verdict:
 
 def is_config_valid(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that corosync on *node* would start with its current corosync.conf."""
-    conf_test = facts.node(node)[COROSYNC_START].conf_test.value
-    return (
-        MET if conf_test.valid else failed_permanently(f"corosync on {node} would fail to restart: {conf_test.error}")
-    )
+    node_facts = facts.find_node(node)
+    seen = node_facts[COROSYNC_START].conf_test if node_facts and node_facts.has(COROSYNC_START) else None
+    test = seen.or_none if seen else None
+    if test is None:
+        reason = f": {seen.problem.message}" if seen and seen.problem else ""
+        return unmet(f"could not validate corosync.conf on {node} with corosync -t{reason}")
+    return MET if test.valid else failed_permanently(f"corosync on {node} would fail to restart: {test.error}")
 
 
 def has_space_for_corosync(facts: ClusterFacts, *, node: str) -> Verdict:

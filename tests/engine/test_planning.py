@@ -64,7 +64,7 @@ def test_planning_polls_again_if_a_timeout_has_prevented_the_premise(tmp_path: P
 
     refusals = planning.plan_with_retry(procedure, first, (), poller).report.refusals
 
-    assert refusals == (() if recovers else ("the certificates of pve01 could not be read: openssl x509 timed out",))
+    assert refusals == (() if recovers else ("openssl x509 on pve01 could not be read: timed out",))
 
 
 @pytest.mark.parametrize("source", ["room-machinery", "room-storages"])

@@ -360,6 +360,12 @@ def test_restart_corosync_ignores_a_stale_migration_task_left_by_a_power_failure
     assert plan_restart(stage.process("one")).report.refusals == ()
 
 
+def test_restart_corosync_accepts_a_node_without_a_file_of_active_tasks(stage: Stage) -> None:
+    stage.world["pve03"].overrides["ha-tasks"] = (1, "", "cat: /var/log/pve/tasks/active: No such file or directory")
+
+    assert plan_restart(stage.process("one")).report.refusals == ()
+
+
 def test_restart_corosync_refuses_a_node_whose_dev_shm_is_full(stage: Stage) -> None:
     stage.world["pve01"].overrides["corosync-shared"] = (0, "4096\n", "")
 
