@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import suppress
-from ipaddress import ip_address
 
 from parsers.ip_addr import Interface
 from pvefleet.core.advice import native_step
@@ -13,6 +11,7 @@ from pvefleet.core.findings.boot import NETWORK_LOST, NETWORK_RISK, NIC_NAMES_NO
 from pvefleet.core.formatting import listed
 from pvefleet.facts.host.network import CONFIG_FILE, PENDING_FILE, NetworkConfig, NetworkFiles, by_any_name
 from pvefleet.features.diagnosis.sources.nics import BootNics
+from pvefleet.model.network.addresses import parse_address
 
 _SDN_FILE = f"{CONFIG_FILE}.d/sdn"
 """pve-sdn-commit regenerates this file at boot if it names NICs, which it takes from the zone's bridge."""
@@ -151,8 +150,4 @@ def _dynamic_addresses(config: NetworkConfig, interfaces: Sequence[Interface]) -
 
 def _normalized(addresses: Iterable[str]) -> set[str]:
     """Return the valid IP addresses in their canonical form."""
-    found = set()
-    for address in addresses:
-        with suppress(ValueError):
-            found.add(str(ip_address(address)))
-    return found
+    return {str(address) for address in map(parse_address, addresses) if address}
