@@ -157,7 +157,6 @@ class ShutdownCluster(Procedure[Premise]):
         return Confirmation(premise.cluster if premise else "")
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
-        """Return the guests and nodes that go down."""
         forced = self.stop_rest and premise.guests
         return (
             *impact_line("shut down until cluster.start", premise.guests),
@@ -205,7 +204,6 @@ class ShutdownCluster(Procedure[Premise]):
                 yield SITE_HA_RESOURCE_IN_ERROR.finding(service.sid, f"HA resource {service.sid} is in the error state")
 
     def plan_details(self, premise: Premise | None, cluster: Cluster) -> Details:  # noqa: ARG002
-        """Return the rows of the guests in the order in which they are shut down."""
         groups = shutdown_groups(_cluster_guests(cluster))
         rows = (
             GuestMove(guest.vmid, guest.name, guest.node, "", None, None, False, "", (), how=SHUT_DOWN)

@@ -182,7 +182,6 @@ class StartCluster(Procedure[Premise]):
         )
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Yield the unreachable nodes, what forbids a guest's start, and a finding if no shutdown is recorded."""
         if self.discard:
             return
         for node in cluster.nodes:
@@ -297,7 +296,6 @@ class StartCluster(Procedure[Premise]):
         return (writable or names)[0]
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
-        """Name the guests that HA must not move or that are not started, and what could not be compared."""
         lines = [guest.explanation for guest in premise.kept]
         if premise.still_owed:
             lines.append(

@@ -172,7 +172,6 @@ class Failover(Procedure[Premise]):
         return ", ".join(off_statement(node) for node, _ in self.off) or self.wish.lost
 
     def confirmation(self, premise: Premise | None) -> Confirmation:
-        """Name the node, and the limit of the data loss."""
         if premise is None:
             return Confirmation(self.node_confirmation)
         losses = data_loss.accepted_losses(premise.going, premise.max_loss, rpo=self.wish.most_lost)
@@ -180,7 +179,6 @@ class Failover(Procedure[Premise]):
         return Confirmation(text, tuple(others))
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
-        """Return which guests run afterwards, which stay down, and the worst-case data loss."""
         going, not_moved = premise.going, set(premise.staying)
         staying = (guest for guest in cluster.guests if guest.vmid in not_moved)
         return (

@@ -392,7 +392,6 @@ class Salvage(Procedure[Premise]):
         return suggest(TaskCall("replication.status", *_guests_option(self.guests)))
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
-        """Name the guests that are skipped, and the volumes that may only have been read."""
         lines, pool = [reason for _, reason in premise.blocked], pool_of(cluster, self.node)
         for name in (volume.dataset for volume in _on_zfs(premise.volumes)):
             if pool and (written := pool.datasets[name].written) and not pool.has_changed(name):

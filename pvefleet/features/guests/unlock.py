@@ -180,7 +180,6 @@ class RemoveLock(Procedure[Premise]):
             )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane with one step, or no lane if the guest is not locked."""
         place = premise.place
         if not premise.lock:
             return

@@ -85,7 +85,6 @@ class DisarmHa(_SwitchHa):
         return "disarm HA"
 
     def detailed_summary(self, premise: Premise) -> str:
-        """Return the summary, and mention the stopped services if the CRM does not support ``disarm-ha``."""
         if not premise.service_nodes:
             return self.summary
         nodes = named(premise.service_nodes, "node")
@@ -96,7 +95,6 @@ class DisarmHa(_SwitchHa):
         return "HA is already disarmed or has no resources"
 
     def premise(self, cluster: Cluster) -> Premise:
-        """Record the current state of HA, and whether it must be disarmed by stopping its services."""
         view = _require_ha_model(cluster)
         offline = offline_and_unreachable(cluster)
         disarmed = is_natively_disarmed(view) or systemd_services.are_ha_services_stopped(cluster, offline=offline).met
@@ -109,7 +107,6 @@ class DisarmHa(_SwitchHa):
         return Premise(through, view.has_resources, disarmed, service_nodes=services, offline=offline)
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
-        """State that the guests lose their HA protection."""
         return ("no downtime; HA does not restart or recover any guest until it is armed again",)
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
@@ -134,7 +131,6 @@ class DisarmHa(_SwitchHa):
             )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the step that disarms HA; nothing if HA is already disarmed or has no resources."""
         if premise.used and not premise.disarmed:
             rearm = disarm_steps.arm_step(premise.through, start_services_on=premise.service_nodes)
             step = disarm_steps.disarm_step(
@@ -167,7 +163,6 @@ class ArmHa(_SwitchHa):
         return "arm HA"
 
     def detailed_summary(self, premise: Premise) -> str:
-        """Return the summary, with the queued commands and shutdowns that HA carries out as soon as it is armed."""
         queued = f"; the CRM then runs its queued commands: {', '.join(premise.waiting)}" if premise.waiting else ""
         stopped = [promise for promise in premise.promises if not promise.running]
         if not stopped:
@@ -182,14 +177,12 @@ class ArmHa(_SwitchHa):
         return "HA is already armed"
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Yield what forbids the start of an HA guest: an instance on a standby, or unexplained data."""
         if _arming_starts_guests(cluster):
             vmids = started_by_armed_ha(cluster)
             yield from standby.start_findings(cluster, vmids)
             yield from start_checks.data_findings(cluster, vmids)
 
     def premise(self, cluster: Cluster) -> Premise:
-        """Record how HA was disarmed: by the CRM command, or by stopping its services on at least some nodes."""
         view = _require_ha_model(cluster)
         natively_disarmed = is_natively_disarmed(view)
         services_stopped = _are_services_stopped(cluster, view)
@@ -214,11 +207,9 @@ class ArmHa(_SwitchHa):
         return SpecialHosts(stated_off=self.stated_off)
 
     def confirmation(self, premise: Premise | None) -> Confirmation:  # noqa: ARG002
-        """Return the text that the operator must type to confirm that the nodes are off."""
         return Confirmation(self.special_hosts.off_confirmation)
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
-        """Name the guests that HA starts or shuts down as soon as it is armed, and those that it must not move."""
         lines = impact.state_change_impact(
             starting=[promise.sid for promise in premise.promises if promise.running],
             stopping=[promise.sid for promise in premise.promises if not promise.running],
@@ -237,7 +228,6 @@ class ArmHa(_SwitchHa):
             yield from keep_in_place.advice(outcome.premise.kept)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the step that arms HA and the verification of its guests; nothing if HA is armed."""
         if premise.disarmed:
             # Fail immediately instead of waiting for an offline node: the operator wants the answer now.
             ignored = keep_in_place.ignored_sids(premise.kept)

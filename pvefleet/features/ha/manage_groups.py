@@ -67,7 +67,6 @@ class _ManageGroup(Procedure[Premise]):
         raise NotImplementedError
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Yield findings for resources in state ``error``, groups that lose a member, and moves that would fail."""
         ha, premise = self._change(cluster)
         for guest in premise.guests:
             service = ha.services.get(guest.sid)
@@ -81,7 +80,6 @@ class _ManageGroup(Procedure[Premise]):
         yield from estimate.move_findings(cluster, *self._models(cluster))
 
     def premise(self, cluster: Cluster) -> Premise:
-        """Record the group's current and new settings, and the resources that the change affects."""
         return replace(self._change(cluster)[1], promises=rule_steps.promises_for_moves(cluster, self._moves(cluster)))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
@@ -113,7 +111,6 @@ class _ManageGroup(Procedure[Premise]):
             yield Lane((*steps, *guest_state.verification_step(premise.promises)))
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
-        """Name the guests that HA moves because of the change."""
         return impact.move_impact(cluster, self._moves(cluster))
 
     def plan_details(self, premise: Premise | None, cluster: Cluster) -> Details:  # noqa: ARG002

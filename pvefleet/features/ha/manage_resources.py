@@ -89,7 +89,6 @@ class _ManageGuests(Procedure[Premise]):
         return ""
 
     def detailed_summary(self, premise: Premise) -> str:
-        """Return the summary with the affected resources instead of the selector."""
         return self.title(", ".join(guest.shown for guest in premise.guests)) if premise.guests else self.summary
 
     def new_settings(self, guest: Guest, before: HaSettings | None) -> HaSettings | None:
@@ -101,7 +100,6 @@ class _ManageGuests(Procedure[Premise]):
         raise NotImplementedError
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Yield findings for resources in state ``error``, pending imports, and guests that HA would shut down."""
         ha, changes = self._changes(cluster)
         places = pending_imports.ha_start_places(cluster, resource_steps.started_vmids(changes))
         yield from pending_imports.blocking_import_findings(cluster, places)
@@ -117,14 +115,12 @@ class _ManageGuests(Procedure[Premise]):
             yield from guest_stop_findings(cluster, {guest.vmid for guest in shut_down})
 
     def premise(self, cluster: Cluster) -> Premise:
-        """Record the guests whose settings differ from the requested ones."""
         ha, changes = self._changes(cluster)
         return Premise(
             resource_steps.ha_manager_node(cluster, ha), changes, promises=tuple(self._promises(cluster, changes))
         )
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
-        """Name the guests that HA starts, shuts down or no longer protects."""
         running = {sid_of(guest) for guest in self._selected_guests(cluster) if guest.state is GuestState.RUNNING}
         states = {guest.sid: guest.after.state if guest.after else IGNORED for guest in premise.guests}
         changed = [guest.sid for guest in premise.guests if not guest.before or guest.before.state != states[guest.sid]]
@@ -150,7 +146,6 @@ class _ManageGuests(Procedure[Premise]):
                 yield GuestPromise(guest.vmid, guest.type, running=state == STARTED)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the change and its verification, or nothing if all guests have the wanted settings."""
         if premise.guests:
             names = ", ".join(guest.shown for guest in premise.guests)
             step = resource_steps.change_resources_step(
@@ -242,7 +237,6 @@ class AddGuests(_ManageGuests):
         return _updated_settings(HaSettings(""), self.state or _run_state(guest), self.options)
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Also yield a finding for each guest that HA could not start on another node."""
         yield from _ManageGuests.findings(self, cluster)
         ha, changes = self._changes(cluster)
         yield from _missing_replica_findings(cluster, ha, changes)
@@ -348,7 +342,6 @@ class EnableGuests(_ManageGuests):
         return f"resume HA management of {names}"
 
     def new_settings(self, guest: Guest, before: HaSettings | None) -> HaSettings | None:
-        """Return the settings with the guest's current power state as the requested state."""
         if before is None:
             raise not_an_ha_resource(guest.vmid)
         return replace(before, state=_run_state(guest)) if before.state == IGNORED else before
@@ -367,7 +360,6 @@ class RemoveGuests(_ManageGuests):
         return None
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Also yield a finding for each rule that lists one of the guests."""
         yield from _ManageGuests.findings(self, cluster)
         ha, changes = self._changes(cluster)
         changed = {rule_change.name: rule_change.after for rule_change in self._rules(cluster)}
@@ -381,7 +373,6 @@ class RemoveGuests(_ManageGuests):
             yield RULE_LOSES_GUEST.finding(rule, message)
 
     def premise(self, cluster: Cluster) -> Premise:
-        """Also record the changes to the rules that list the guests."""
         return replace(_ManageGuests.premise(self, cluster), rules=self._rules(cluster))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:

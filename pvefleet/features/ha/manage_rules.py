@@ -79,7 +79,6 @@ class _ManageRule(Procedure[Premise]):
         raise NotImplementedError
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Yield findings for new conflicts, a strict rule without an available node, and moves that would fail."""
         ha, _, after = self._change(cluster)
         changed = with_rules(cluster, ha, {self.rule: after})
         yield from conflict_findings(ha, changed, self.rule if after else "")
@@ -91,7 +90,6 @@ class _ManageRule(Procedure[Premise]):
         yield from estimate.move_findings(cluster, ha, changed)
 
     def premise(self, cluster: Cluster) -> Premise:
-        """Record the rule's current and new settings."""
         ha, before, after = self._change(cluster)
         unmanaged = tuple(sid for sid in (before.guests if before else ()) if sid not in ha.resources.value)
         return Premise(
@@ -103,7 +101,6 @@ class _ManageRule(Procedure[Premise]):
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the change and its verification; nothing if the rule already has the requested settings."""
         if premise.before != premise.after:
             step = rule_steps.change_rule_step(
                 self.rule,
@@ -117,7 +114,6 @@ class _ManageRule(Procedure[Premise]):
             yield Lane((step, *guest_state.verification_step(premise.promises)))
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
-        """Name the guests that HA moves because of the change."""
         return impact.move_impact(cluster, self._moves(cluster))
 
     def plan_details(self, premise: Premise | None, cluster: Cluster) -> Details:  # noqa: ARG002
@@ -178,7 +174,6 @@ class _WriteRule(_ManageRule):
         return self.request.comment or ""
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Also yield a finding if the operator ranked the nodes but they must all get the same priority."""
         yield from _ManageRule.findings(self, cluster)
         _, _, after = self._change(cluster)
         if len(self.request.prefer) > 1 and after and not any(priority for _, priority in after.nodes):

@@ -100,7 +100,6 @@ class RecoverGuest(Procedure[Premise]):
         return _SUMMARIES[self.way].format(f"guest {self.guest}")
 
     def detailed_summary(self, premise: Premise) -> str:
-        """Return the summary with the guest's name."""
         return _SUMMARIES[self.way].format(premise.shown)
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
@@ -111,7 +110,6 @@ class RecoverGuest(Procedure[Premise]):
             yield pvefleet_step("Choose another recovery option", TaskCall("ha.recover", self.guest))
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Yield a finding if the method shuts down a running guest, or if a lock or an import blocks the start."""
         resource = diagnose_resource(cluster, self.guest)
         guest = resource.guest
         if self.way == RESTART and guest.known_lock and not guest.has_running_task.is_yes:
@@ -154,7 +152,6 @@ class RecoverGuest(Procedure[Premise]):
         )
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
-        """State the guest's downtime, and the data that a recovery from a replica loses."""
         sids = [premise.sid]
         if self.way == KEEP:
             return (f"no downtime; {premise.sid} has no HA protection for about 30 s",)

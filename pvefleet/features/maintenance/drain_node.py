@@ -70,7 +70,6 @@ class Drain(Procedure[DrainPlan]):
         return plan_drain(cluster, self.node, guest_verdicts(cluster, self.node, self.drain_options))
 
     def lanes(self, premise: DrainPlan) -> Iterator[Lane]:
-        """Yield the lanes that empty the node, and then verify its guests."""
         yield from node_steps.then_verify(
             self._lanes(premise), premise.promises, self.node, give_up=(_is_empty(premise),)
         )
@@ -101,7 +100,6 @@ class Drain(Procedure[DrainPlan]):
             yield replace(lane, steps=(*before, *lane.steps))
 
     def impact(self, premise: DrainPlan, cluster: Cluster) -> tuple[str, ...]:
-        """Return the downtime of the node's guests."""
         return drain_impact(
             (premise,), until="node.undrain", stalled=stalled_guests(cluster, (premise,), powers_off=False)
         )

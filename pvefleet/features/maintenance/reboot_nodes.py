@@ -195,7 +195,6 @@ class Reboot(Procedure[Premise]):
         return Premise(turns, qdevice.is_qdevice_voting(cluster).met, hold, ceph, checks_boot=True)
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
-        """Return the downtime of the guests of all nodes that are not expected to be skipped."""
         node = self.nodes[0] if len(self.nodes) == 1 else "the guest's node"
         until = f"{node} has {'been updated and ' if self.update else ''}rebooted"
         idle = self._idle_nodes(cluster)

@@ -109,7 +109,6 @@ class Shutdown(Procedure[DrainPlan]):
         yield Lane((*emptying, noout, self._off(premise), *verify))
 
     def impact(self, premise: DrainPlan, cluster: Cluster) -> tuple[str, ...]:
-        """Return the downtime of the node's guests."""
         return drain_impact(
             (premise,), until="node.undrain", stalled=stalled_guests(cluster, (premise,), powers_off=True)
         )

@@ -121,7 +121,6 @@ class Undrain(Procedure[UndrainPlan]):
         return f"return {self.node} to service and bring back its guests"
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Yield the blockers: HA takes no orders, a required source was not read, or an import is stale."""
         orders = crm_accepts_commands(cluster)
         if not orders.met:
             yield HA_NOT_PROCESSING_COMMANDS.finding(cluster.name or "cluster", orders.why)
@@ -134,7 +133,6 @@ class Undrain(Procedure[UndrainPlan]):
         yield from pending_imports.stale_import_findings(cluster, ((self.node, vmid) for vmid in vmids))
 
     def plan_details(self, premise: UndrainPlan | None, cluster: Cluster) -> Details:  # noqa: ARG002
-        """Return which guests come back, and why the others do not."""
         outlook = self._outlook(cluster)
         names = {guest.vmid: guest.known_name for guest in cluster.guests}
         rows = [migration_row(migration) for migration in outlook.plan.migrations]
@@ -149,7 +147,6 @@ class Undrain(Procedure[UndrainPlan]):
         return Details(guests=tuple(sorted(rows, key=lambda row: row.guest)))
 
     def premise(self, cluster: Cluster) -> UndrainPlan:
-        """Return the guests to migrate, start and verify."""
         if not (member := gates.has_quorum(cluster, node=self.node)).met:
             raise Refused(member.why, hint=suggest(TaskCall("cluster.status")))
         inventory, view = cluster.guest_inventory, cluster.ha
@@ -206,7 +203,6 @@ class Undrain(Procedure[UndrainPlan]):
         )
 
     def impact(self, premise: UndrainPlan, cluster: Cluster) -> tuple[str, ...]:
-        """Return the downtime of the guests that migrate back, and the guests that are started."""
         started = {guest.vmid for guest in premise.starts}
         migrated = [replace(promise, node=self.node) for promise in premise.promises if promise.vmid not in started]
         return (

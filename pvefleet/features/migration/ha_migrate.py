@@ -84,7 +84,6 @@ class _MoveGuest(Procedure[Premise]):
         return self._order.premise(cluster)
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
-        """Return the downtime of the guest and of the guests that HA keeps with it."""
         guests = premise.promises(self.node)
         copies = estimate_promised(cluster, guests, live=self.verb == MIGRATE)
         running = [guest for guest in guests if guest.running]
@@ -95,7 +94,6 @@ class _MoveGuest(Procedure[Premise]):
         return (*stopped, *migration_impact(guests, copies))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield the single step, or nothing if the guest is already on the node."""
         return self._order.lanes(premise)
 
 

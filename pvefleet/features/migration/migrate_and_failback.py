@@ -163,11 +163,9 @@ class _MigrationProcedure(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
-        """The summary before the guests are known."""
         return self.action.format(guests="guests", to=self.to or "other nodes")
 
     def detailed_summary(self, premise: Premise) -> str:
-        """Return the summary with the guest's name, or with the number of guests."""
         return self.action.format(guests=named(_guest_labels(premise), "guest"), to=self.to or "other nodes")
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
@@ -210,7 +208,6 @@ class _MigrationProcedure(Procedure[Premise]):
         return Confirmation(f"recover {vmids} from replica")
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
-        """Return the downtime of the guests, and the data that is lost or overwritten."""
         migrations = (*premise.trips, *premise.spread)
         targets, orders = {guest.ha: guest.target for guest in migrations}, (*premise.orders, *premise.spread_orders)
         along = [promise for order in orders for promise in order.promises(targets[order.sid])]

@@ -85,7 +85,6 @@ class ApplyJobs(Procedure[ApplyPremise]):
         return Confirmation(f"delete {count(number, 'replica')}")
 
     def impact(self, premise: ApplyPremise, cluster: Cluster) -> tuple[str, ...]:
-        """Return the usage of the pools that receive new replicas, and the jobs whose replicas are deleted."""
         view, deleted = replication_jobs.require_quorate_view(cluster), {job.id for job in premise.surplus}
         to_create, changed, _ = diff_declared_jobs(cluster, view, self.entries)
         rates = {place: settings.rate for place, settings in to_create.items()}
@@ -101,7 +100,6 @@ class ApplyJobs(Procedure[ApplyPremise]):
         )
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Yield the findings for each job, and the existing jobs that the file does not declare."""
         view = replication_jobs.quorate_view(cluster)
         if view is None:
             return

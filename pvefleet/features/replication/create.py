@@ -64,13 +64,11 @@ class CreateJob(Procedure[CreateJobPremise]):
             yield remark("The first replication starts within a minute and sends the guest's disks in full")
 
     def impact(self, premise: CreateJobPremise, cluster: Cluster) -> tuple[str, ...]:
-        """Return the usage of the target's pools after the first run, and the duration of a long run."""
         source = replication_jobs.require_quorate_view(cluster).node_of(self.guest)
         rates = {JobPlace(premise.job.id, source, self.target): self.settings.rate}
         return *usage_lines(cluster, rates), *longest_replication(cluster, rates)
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Yield the problems that would make the job fail, and the times of its next runs."""
         view = replication_jobs.quorate_view(cluster)
         if view is None:
             return

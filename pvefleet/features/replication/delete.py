@@ -73,7 +73,6 @@ class DeleteJob(Procedure[DeleteJobPremise]):
         return Confirmation(f"delete the replica of {self.job}")
 
     def impact(self, premise: DeleteJobPremise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
-        """Return what the guest loses with this job."""
         view = replication_jobs.require_quorate_view(cluster)
         job = replication_jobs.require_job(view, self.job)
         target = effective_target(view, job)
@@ -87,7 +86,6 @@ class DeleteJob(Procedure[DeleteJobPremise]):
         )
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Yield what happens to the replica, and any reason why no node would carry out the removal."""
         view = replication_jobs.quorate_view(cluster)
         if view is None:
             return

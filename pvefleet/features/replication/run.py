@@ -78,7 +78,6 @@ class RunJob(Procedure[RunJobPremise]):
         return f"run replication job {self.job} now"
 
     def impact(self, premise: RunJobPremise, cluster: Cluster) -> tuple[str, ...]:
-        """Return the amount of data that the run sends, and its duration if that is long."""
         job = replication_jobs.require_job(replication_jobs.require_quorate_view(cluster), self.job)
         copy = estimate_replication(cluster, premise.place, job.rate)
         parts = [f"{size(copy.disks)} of disk data"] if copy.disks or not copy.is_incomplete else []
@@ -87,7 +86,6 @@ class RunJob(Procedure[RunJobPremise]):
         return (f"no downtime; to copy: {' and '.join(parts)}{duration}",)
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Yield why the scheduler would skip the job, or else what the run would overwrite on the target."""
         view = replication_jobs.quorate_view(cluster)
         if view is None:
             return
@@ -108,7 +106,6 @@ class RunJob(Procedure[RunJobPremise]):
                 yield JOB_CANNOT_RUN_NOW.finding(job.id, message, fix=obstacle.fix)
 
     def premise(self, cluster: Cluster) -> RunJobPremise:
-        """Return the job's source and target, and its last run."""
         view = replication_jobs.require_quorate_view(cluster)
         place = _place(view, replication_jobs.require_job(view, self.job))
         started, _ = run_checks.last_run_start(view, place)

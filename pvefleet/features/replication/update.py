@@ -67,7 +67,6 @@ class _ChangeJob(Procedure[ChangeJobPremise]):
     job: str
 
     def premise(self, cluster: Cluster) -> ChangeJobPremise:
-        """Return the job's current nodes and settings."""
         return _job_premise(cluster, self.job)
 
 
@@ -114,14 +113,12 @@ class UpdateJob(_ChangeJob):
         return _job_premise(cluster, self.job, self.comment or "")
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Yield the next runs and the pitfalls of the new schedule."""
         view = replication_jobs.quorate_view(cluster)
         if view is not None and self.schedule is not None:
             guest = replication_jobs.require_job(view, self.job).guest
             yield from schedule_findings(view, self.job, view.node_of(guest), self.schedule)
 
     def lanes(self, premise: ChangeJobPremise) -> Iterator[Lane]:
-        """Yield the update step, unless the job already has these settings."""
         before = premise.before
         after = replace(
             before,
@@ -167,7 +164,6 @@ class DisableJob(Procedure[DisableJobsPremise]):
         return f"replication jobs {listed(self._job_ids)} are already disabled"
 
     def premise(self, cluster: Cluster) -> DisableJobsPremise:
-        """Return the current nodes and settings of each job."""
         first, *further = (_job_premise(cluster, job) for job in self._job_ids)
         return DisableJobsPremise(first.through, first.source, first.target, first.before, tuple(further))
 
@@ -208,7 +204,6 @@ class EnableJob(_ChangeJob):
         return f"replication job {self.job} is already enabled"
 
     def impact(self, premise: ChangeJobPremise, cluster: Cluster) -> tuple[str, ...]:
-        """Return the usage of the target's pools after a full replica, and the duration of a long next run."""
         rates = {JobPlace(self.job, premise.source, premise.target): premise.before.rate}
         return *usage_lines(cluster, rates), *longest_replication(cluster, rates)
 
@@ -224,7 +219,6 @@ class EnableJob(_ChangeJob):
                 yield suggest(TaskCall("replication.run", self.job))
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Yield what the next run would or might overwrite on the target, and whether the replica fits there."""
         view = replication_jobs.quorate_view(cluster)
         if view is not None:
             job = replication_jobs.require_job(view, self.job)
@@ -237,7 +231,6 @@ class EnableJob(_ChangeJob):
                 yield from deletion_notes(cluster, place)
 
     def lanes(self, premise: ChangeJobPremise) -> Iterator[Lane]:
-        """Yield the enable step, unless the job is already enabled."""
         if premise.before.disabled:
             place = JobPlace(self.job, premise.source, premise.target)
             gate = (partial(run_loses_no_data, copy=place, accepted=self.accepted),)

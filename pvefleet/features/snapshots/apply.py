@@ -95,7 +95,6 @@ class ApplySnapshots(Procedure[Premise]):
         return f"take the next {label_of(self.create.snapshot)} snapshots and prune the old ones"
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Yield the findings of both parts without duplicates."""
         yield from dict.fromkeys((*self.create.findings(cluster), *self.prune.findings(cluster)))
 
     def premise(self, cluster: Cluster) -> Premise:

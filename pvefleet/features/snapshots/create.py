@@ -113,7 +113,6 @@ class CreateSnapshots(Procedure[Premise]):
         return select_guests(cluster, self.guests, self.on, only_running=self.only_running)
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        """Yield findings about the guests and the free space on their storages."""
         selection, subject = self.select_guests(cluster), cluster.name or "cluster"
         yield from unwritable_pool_findings(cluster, map(disk_writes, selection.guests))
         yield from full_pool_findings(cluster, map(disk_writes, selection.guests))
@@ -169,7 +168,6 @@ class CreateSnapshots(Procedure[Premise]):
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield a lane of one step for each guest."""
         return self.guest_lanes(premise, blocked={})
 
     def guest_lanes(self, premise: Premise, *, blocked: Mapping[int, str]) -> Iterator[Lane]:

@@ -159,7 +159,6 @@ class _Deletion(Procedure[Premise]):
         return False
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
-        """Return the guests that lose snapshots, and the VMs that may pause during the deletion."""
         affected = [deletion for deletion in premise.going if deletion.names]
         if not affected:
             return ()

@@ -176,7 +176,6 @@ class RollbackGuest(Procedure[Premise]):
         return Confirmation(f"{self.guest} {self.snapshot}")
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
-        """Return the data that is lost and the guest's downtime."""
         guest = select_single_guest(cluster, self.guest)
         snapshot, name = require_snapshot(guest, self.snapshot), premise.place.label
         lines = [f"{name} loses all data written since {taken_at(snapshot) or f'snapshot {self.snapshot}'}"]
