@@ -24,7 +24,7 @@ from pvefleet.features.guests.needs import Needs, needs_from_config
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.placement.target_node import TargetNode, target_node
 from pvefleet.features.guests.replicas.guest_age import known_since
-from pvefleet.features.guests.replicas.jobs import quorate_jobs, quorate_view
+from pvefleet.features.guests.replicas.jobs import quorate_view
 from pvefleet.features.guests.selector import ALL_GUESTS, parse, select
 from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.model.cluster import Cluster
@@ -75,8 +75,7 @@ def decide_failover(
 ) -> Decision:
     """Return where the failed node's guests go, and why others stay. *accepted* risks are ``CODE:SUBJECT``.
 
-    The facts must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS, ROOM and EVIDENCE. With *hypothetical*, the node is
-    only assumed to fail right now, and EVIDENCE is not needed. The *unavailable* nodes are assumed to be gone too.
+    With *hypothetical*, the node is only assumed to fail right now. The *unavailable* nodes are assumed to be gone too.
     """
     inventory = cluster.guest_inventory
     chosen = (
@@ -186,7 +185,8 @@ def _unmovable_guests(cluster: Cluster, inventory: GuestInventory, lost: str) ->
     }
     found |= {vmid: f"the guest is running on {' and '.join(names)}" for vmid, names in inventory.running_twice}
     found |= {dispute.vmid: "the nodes disagree on which node owns the guest" for dispute in inventory.owner_disputes}
-    for job in quorate_jobs(cluster) or ():
+    view = quorate_view(cluster)
+    for job in view.jobs if view else ():
         if job.remove_job:
             how = f"pvesr update {job.id} --delete remove_job"
             found[job.guest] = (

@@ -25,6 +25,7 @@ from pvefleet.features.guests.placement.target_node import TargetNode
 from pvefleet.features.guests.replicas.guest_age import known_since
 from pvefleet.features.guests.replicas.state import identity_doubt, replica_of
 from pvefleet.features.guests.steps import gates, guest_state, start_stop
+from pvefleet.features.guests.steps.gates import known_pool
 from pvefleet.features.guests.steps.guest_lanes import TASK_SECONDS, PlacedGuest
 from pvefleet.features.guests.steps.pending_imports import imports_into
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
@@ -32,7 +33,7 @@ from pvefleet.features.replication.steps import STEP_TIMEOUT
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target
-from pvefleet.model.replicas.target_only import Pool, pool_of
+from pvefleet.model.replicas.target_only import Pool
 from pvefleet.model.runs import detached_tasks as detached
 from pvefleet.model.verdict import MET, Verdict, unmet
 
@@ -143,9 +144,7 @@ def plan_replica_recovery(
 
 def disks_are_missing(cluster: Cluster, *, node: str, disks: tuple[str, ...]) -> Verdict:
     """Check that at least one of these disks is known to be missing on *node*."""
-    pool = pool_of(cluster, node)
-    if pool is None:
-        return unmet(f"the ZFS pools of {node} could not be read")
+    pool = known_pool(cluster, node)
     return (
         MET
         if any(name not in pool.datasets for name in disks)
@@ -155,9 +154,7 @@ def disks_are_missing(cluster: Cluster, *, node: str, disks: tuple[str, ...]) ->
 
 def replica_is_intact(cluster: Cluster, *, guest: Relocated) -> Verdict:
     """Check that the guest's target node still has the planned replica."""
-    pool = pool_of(cluster, guest.target)
-    if pool is None:
-        return unmet(f"the ZFS pools of {guest.target} could not be read")
+    pool = known_pool(cluster, guest.target)
     held = (pool.snapshots.get(name, ()) for name in guest.disks)
     complete = all(any(snapshot.name == guest.snapshot for snapshot in snapshots) for snapshots in held)
     return (

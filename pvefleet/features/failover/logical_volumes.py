@@ -29,9 +29,7 @@ def check_paths(
     """Check which logical volumes exist on *node*. Each is given as its storage and its path."""
     for should_exist, volumes in ((True, present), (False, absent)):
         for storage, path in volumes:
-            names = cluster.node(node).volumes_on(storage).or_none
-            if names is None:
-                return unmet(f"storage {storage} on {node} could not be listed")
+            names = cluster.node(node).volumes_on(storage).value
             if (base_name(path) in names) != should_exist:
                 return unmet(f"logical volume {path} {'does not exist' if should_exist else 'exists'} on {node}")
     return MET

@@ -280,7 +280,7 @@ def _risks(guest: Needs, best: _Offer, terms: PlacementTerms) -> Iterator[Risk]:
         yield Risk(
             DISK_TIMES_DIFFER,
             f"the replicated disks lack {lacks}, but the disks on shared storage "
-            f"({_names(guest.shared_disks)}) are current",
+            f"({', '.join(sorted(guest.shared_disks))}) are current",
         )
     if best.copy.modified_datasets:
         why = f"the replica on {best.place.name} was modified after the last replication"
@@ -308,7 +308,3 @@ def _newer_replica_risks(best: _Offer, offers: Sequence[_Offer]) -> Iterator[Ris
             f"{newest.place.name} has a replica that is {older} s newer, but not enough capacity: "
             f"{newest.capacity_problem}",
         )
-
-
-def _names(names: Collection[str]) -> str:
-    return ", ".join(sorted(names))

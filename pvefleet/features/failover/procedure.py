@@ -26,21 +26,12 @@ from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import Revert, Step
 from pvefleet.facts.agent.black_box import BLACK_BOX
-from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.demand import ask
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.held import HELD_GUESTS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.owed_starts import OWED_STARTS
-from pvefleet.facts.guests.replica_files import REPLICA_FILES
-from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import ROOM
-from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.mentions import MENTIONS
-from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Section
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.failover import data_loss, from_backup
 from pvefleet.features.failover import findings as failover_findings
 from pvefleet.features.failover import jobs as failover_jobs
@@ -52,6 +43,7 @@ from pvefleet.features.failover.refusal import refusal_advice
 from pvefleet.features.failover.start_steps import health_step, start_steps
 from pvefleet.features.failover.starts import start_notes
 from pvefleet.features.failover.takeover_steps import (
+    EVIDENCE_READS,
     Takeover,
     disable_jobs_step,
     enable_jobs_step,
@@ -60,8 +52,9 @@ from pvefleet.features.failover.takeover_steps import (
     rollback_step,
     unlock_step,
 )
-from pvefleet.features.guests import rescue
+from pvefleet.features.guests import owed, rescue
 from pvefleet.features.guests.owed_steps import record_failover_step
+from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.downtime import impact_line
 from pvefleet.features.guests.steps.pending_imports import unread_import_findings
@@ -126,24 +119,8 @@ class Failover(Procedure[Premise]):
         per_guest_codes=failover_findings.PER_GUEST_CODES,
         next_task="cluster.status",
     )
-    reads: ClassVar[frozenset[Section]] = frozenset(
-        {
-            GUESTS,
-            GUEST_CONFIGS,
-            REPLICATION,
-            REPLICATION_CONFIG,
-            HA,
-            ZFS,
-            REPLICA_FILES,
-            ROOM,
-            TASKS,
-            MENTIONS,
-            EVIDENCE,
-            BLACK_BOX,
-            HELD_GUESTS,
-            OWED_STARTS,
-            TASK_HISTORY,
-        }
+    reads: ClassVar[frozenset[Section]] = (
+        REPLICA_READS | owed.READS | EVIDENCE_READS | {REPLICATION_CONFIG, ROOM, TASKS, MENTIONS, BLACK_BOX}
     )
 
     wish: FailoverOptions

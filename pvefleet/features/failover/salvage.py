@@ -45,6 +45,7 @@ from pvefleet.features.guests.replicas.last_copy import disks_missing_on_owner
 from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.features.guests.selector import ALL_GUESTS, parse, select
 from pvefleet.features.guests.steps import gates
+from pvefleet.features.guests.steps.gates import known_pool
 from pvefleet.features.guests.steps.pending_imports import blocking_import_findings, no_import_pending, with_import_gate
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target, has_no_zfs
@@ -317,9 +318,7 @@ def original_names_are_free(cluster: Cluster, *, node: str, volumes: Sequence[Sa
 
 
 def _datasets_are_renamed(cluster: Cluster, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
-    pool = pool_of(cluster, node)
-    if pool is None:
-        return unmet(f"the ZFS pools of {node} could not be read")
+    pool = known_pool(cluster, node)
     if unavailable := pool.unavailable(volume.aside for volume in volumes):
         return unmet(unavailable.explanation)
     for volume in volumes:
@@ -330,9 +329,7 @@ def _datasets_are_renamed(cluster: Cluster, node: str, volumes: Sequence[Salvage
 
 
 def _datasets_are_restored(cluster: Cluster, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
-    pool = pool_of(cluster, node)
-    if pool is None:
-        return unmet(f"the ZFS pools of {node} could not be read")
+    pool = known_pool(cluster, node)
     missing = [
         volume.dataset for volume in volumes if volume.dataset not in pool.datasets or volume.aside in pool.datasets
     ]
@@ -341,9 +338,7 @@ def _datasets_are_restored(cluster: Cluster, node: str, volumes: Sequence[Salvag
 
 def datasets_are_absent(cluster: Cluster, *, node: str, datasets: Sequence[str]) -> Verdict:
     """Check that none of these datasets exists on *node*."""
-    pool = pool_of(cluster, node)
-    if pool is None:
-        return unmet(f"the ZFS pools of {node} could not be read")
+    pool = known_pool(cluster, node)
     if unavailable := pool.unavailable(datasets):
         return unmet(unavailable.explanation)
     existing = [name for name in datasets if name in pool.datasets]

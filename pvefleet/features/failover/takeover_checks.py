@@ -16,11 +16,12 @@ from pvefleet.features.guests.steps.gates import (
     format_vmids,
     is_running_on_target,
     is_unlocked_on_target,
+    known_pool,
 )
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import unanimous_owners
 from pvefleet.model.quorum.expected_votes import are_confirmed_down
-from pvefleet.model.replicas.target_only import Pool, pool_of
+from pvefleet.model.replicas.target_only import Pool
 from pvefleet.model.runs.detached_tasks import task_on
 from pvefleet.model.verdict import MET, Verdict, unmet
 from pvefleet.model.verdict import failed_permanently as given_up
@@ -31,9 +32,7 @@ def owned_by_source_or_target(cluster: Cluster, *, lost: str, guests: Iterable[T
 
     Several nodes may have to run the moves, so an interrupted step continues with the remaining guests.
     """
-    known = unanimous_owners(cluster).or_none
-    if known is None:
-        return OWNERS_DISAGREE
+    known = unanimous_owners(cluster).value
     elsewhere = [guest.vmid for guest in guests if known.get(guest.vmid) not in (lost, guest.target)]
     return unmet(f"{lost} no longer owns {format_vmids(elsewhere)}") if elsewhere else MET
 
@@ -51,19 +50,14 @@ def never_ran_on_target(cluster: Cluster, *, guests: Sequence[Relocated], lost: 
     ZFS counts written bytes from the newest snapshot, so a later snapshot would hide writes and also fails the check.
     Guests that the node *lost* still owns were never moved and are skipped.
     """
-    known = unanimous_owners(cluster).or_none
-    if known is None:
-        return OWNERS_DISAGREE
-    pools = {name: pool_of(cluster, name) for name in {guest.target for guest in guests}}
+    known = unanimous_owners(cluster).value
     for guest in guests:
         if known.get(guest.vmid) == lost:
             continue
         if is_running_on_target(cluster, guest):
             return unmet(f"guest {guest.vmid} is running on {guest.target}")
-        pool = pools[guest.target]
         for name in guest.disks:
-            if pool is None:
-                return unmet(f"the ZFS pools of {guest.target} could not be read")
+            pool = known_pool(cluster, guest.target)
             if not _is_newest(pool, name, guest.snapshot) or pool.datasets[name].written:
                 cause = f"guest {guest.vmid} may have run on {guest.target}, because {name} has changed"
                 return unmet(f"{cause}; fail back instead: {PROGRAM} guest.failback --to {lost}")
@@ -78,9 +72,7 @@ def _is_newest(pool: Pool, dataset: str, snapshot: str) -> bool:
 
 def moved_or_failed(cluster: Cluster, *, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
     """Check that each guest has left the failed node, or that its move is known to have failed."""
-    known = unanimous_owners(cluster).or_none
-    if known is None:
-        return OWNERS_DISAGREE
+    known = unanimous_owners(cluster).value
     left = [guest.vmid for guest in guests if known.get(guest.vmid) == lost and not _move_failure(cluster, guest, key)]
     return unmet(f"{lost} still owns {format_vmids(left)}") if left else MET
 
@@ -130,9 +122,7 @@ def starts_have_ended(cluster: Cluster, *, guests: Sequence[TargetedGuest], key:
 
 def all_failed_over(cluster: Cluster, *, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
     """Check that each guest is on its target and is running if it should be. Report why for guests that failed."""
-    known = unanimous_owners(cluster).or_none
-    if known is None:
-        return OWNERS_DISAGREE
+    known = unanimous_owners(cluster).value
     waiting, failed, ended = [], [], False
     for guest in guests:
         if known.get(guest.vmid) == lost:
@@ -183,12 +173,11 @@ def rollback_record(guest: Relocated, key: str) -> str:
 
 def disks_rolled_back(cluster: Cluster, *, node: str, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
     """Check that each guest's disks are rolled back, or that the guest has moved or its rollback has failed."""
-    known, pool = unanimous_owners(cluster).or_none, pool_of(cluster, node)
+    known = unanimous_owners(cluster).or_none
     for guest in guests:
         if (known is not None and known.get(guest.vmid) != lost) or _failure(cluster, task_name("back", guest, key)):
             continue
-        if pool is None:
-            return unmet(f"the ZFS pools of {node} could not be read")
+        pool = known_pool(cluster, node)
         record = task_on(cluster, node=node, task=rollback_record(guest, key))
         for name in guest.back:
             if not _is_newest(pool, name, guest.snapshot):
@@ -204,18 +193,14 @@ def replicas_match_plan(cluster: Cluster, *, guests: Sequence[Relocated], lost: 
     After the plan was made, an import may have completed a snapshot, or its error handler may have removed one. A guest
     that has moved may have snapshots of its own, which are those from after the Unix time *since*.
     """
-    known = unanimous_owners(cluster).or_none
-    if known is None:
-        return OWNERS_DISAGREE
-    pools = {name: pool_of(cluster, name) for name in {guest.target for guest in guests}}
+    known = unanimous_owners(cluster).value
     for guest in guests:
-        owner, pool = known.get(guest.vmid), pools[guest.target]
+        owner = known.get(guest.vmid)
         if not guest.disks or owner not in (lost, guest.target) or is_running_on_target(cluster, guest):
             continue
         if _failure(cluster, task_name("back", guest, key)):
             continue
-        if pool is None:
-            return unmet(f"the ZFS pools of {guest.target} could not be read")
+        pool = known_pool(cluster, guest.target)
         changed = [name for name in guest.disks if not _is_newest(pool, name, guest.snapshot)]
         created = (snapshot.created for name in changed for snapshot in pool.snapshots.get(name, ()))
         if not changed or (owner != lost and max(created, default=0) > since):

@@ -24,12 +24,13 @@ from pvefleet.core.findings.guests import (
     RUNS_WITHOUT_CONF,
 )
 from pvefleet.core.findings.joining import NODE_REINSTALLED, NODE_SEPARATED
-from pvefleet.core.formatting import count, selector_for
+from pvefleet.core.formatting import count, listed, selector_for
 from pvefleet.core.node_runtime.allow_list.lines import without_digits
 from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.observation import ProblemKind, Seen, polled
 from pvefleet.features.guests.locks.findings import lock_findings
+from pvefleet.features.guests.locks.removal import CONFIG_DIRECTORIES
 from pvefleet.features.guests.selector import Selection
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestInventory, GuestState
@@ -149,7 +150,7 @@ def outside_guest_findings(outside: Sequence[Guest], *, for_listing: bool = Fals
         if for_listing:
             message = f"{name} {how}; it has {count(len(guests), 'guest')} that the cluster does not manage"
         else:
-            message = f"guests skipped because {name} {how}: {_numbers([guest.vmid for guest in guests])}"
+            message = f"guests skipped because {name} {how}: {listed([guest.vmid for guest in guests], _MAX_LISTED)}"
         yield GUESTS_OUTSIDE_CLUSTER.finding(name, message, [_named(guest) for guest in guests[:_MAX_LISTED]])
 
 
@@ -163,7 +164,9 @@ def outside_owner_findings(chosen: Sequence[Guest]) -> Iterator[Finding]:
     for name, standing in dict.fromkeys((guest.node, guest.outside) for guest in chosen):
         how = STANDING_DESCRIPTIONS[standing] if standing else ""
         vmids = [guest.vmid for guest in chosen if guest.node == name]
-        yield GUESTS_SKIPPED_OUTSIDE_CLUSTER.finding(name, f"guests skipped because {name} {how}: {_numbers(vmids)}")
+        yield GUESTS_SKIPPED_OUTSIDE_CLUSTER.finding(
+            name, f"guests skipped because {name} {how}: {listed(vmids, _MAX_LISTED)}"
+        )
 
 
 def uncertain_match_findings(cluster: Cluster, selection: Selection) -> Iterator[Finding]:
@@ -176,16 +179,13 @@ def uncertain_match_findings(cluster: Cluster, selection: Selection) -> Iterator
         yield GUESTS_SKIPPED_BY_UNKNOWN_TERM.finding(
             cluster.name or "cluster",
             f"{guests} skipped because the properties that the selector uses could not be read",
-            [f"{term}: unknown for {_numbers(sorted(vmids))}" for term, vmids in by_term.items()],
+            [f"{term}: unknown for {listed(sorted(vmids), _MAX_LISTED)}" for term, vmids in by_term.items()],
         )
-
-
-_CONFIG_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
 
 
 def _unparsable_config_findings(guest: Guest) -> Iterator[Finding]:
     odd = guest.conf.odd if guest.conf else ()
-    name = f"{_CONFIG_DIRECTORIES[guest.type]}/{guest.vmid}.conf"
+    name = f"{CONFIG_DIRECTORIES[guest.type]}/{guest.vmid}.conf"
     path, file = f"{name} on {guest.node}", f"/etc/pve/{name}"
     if guest.problem:
         message = f"the configuration of guest {guest.vmid} could not be parsed"
@@ -208,7 +208,7 @@ def _unread(chosen: Sequence[Guest]) -> Iterator[Finding]:
             by_node[guest.node].append(guest.vmid)
     for node, vmids in by_node.items():
         message = f"the configuration of {count(len(vmids), 'guest')} on {node} could not be read"
-        yield GUEST_CONFS_UNREAD.finding(node, message, [_numbers(vmids)])
+        yield GUEST_CONFS_UNREAD.finding(node, message, [listed(vmids, _MAX_LISTED)])
 
 
 def _former_node_findings(cluster: Cluster, members: Membership, chosen: Sequence[Guest]) -> Iterator[Finding]:
@@ -228,7 +228,7 @@ def _former_node_findings(cluster: Cluster, members: Membership, chosen: Sequenc
         if node in separated_nodes(cluster):
             fix = NODE_SEPARATED.fix
         guests = selector_for(vmids)
-        yield GUESTS_OF_FORMER_NODE.finding(node, message, [_numbers(vmids)], fix=fix, guests=guests)
+        yield GUESTS_OF_FORMER_NODE.finding(node, message, [listed(vmids, _MAX_LISTED)], fix=fix, guests=guests)
 
 
 def _former_hostname_findings(cluster: Cluster, chosen: Sequence[Guest]) -> Iterator[Finding]:
@@ -244,7 +244,7 @@ def _former_hostname_findings(cluster: Cluster, chosen: Sequence[Guest]) -> Iter
     for name, vmids in by_directory.items():
         message = f"{host.name} cannot start {count(len(vmids), 'guest')} in the directory of another host, {name}"
         yield GUESTS_OF_FORMER_NODE.finding(
-            name, message, [_numbers(vmids)], fix=_ADOPT_GUESTS, node=host.name, own=own
+            name, message, [listed(vmids, _MAX_LISTED)], fix=_ADOPT_GUESTS, node=host.name, own=own
         )
 
 
@@ -267,11 +267,6 @@ def _differing(cluster: str, inventory: GuestInventory, numbers: Collection[int]
         lines += [line for dispute in changed for line in dispute.views]
         guests = count(len({dispute.vmid for dispute in moved + changed}), "guest")
         yield GUESTS_CHANGED_DURING_POLL.finding(cluster, f"{guests} changed while the nodes were being read", lines)
-
-
-def _numbers(vmids: Sequence[int]) -> str:
-    shown = ", ".join(map(str, vmids[:_MAX_LISTED]))
-    return f"{shown} and {len(vmids) - _MAX_LISTED} more" if len(vmids) > _MAX_LISTED else shown
 
 
 @if_polled()

@@ -68,7 +68,6 @@ def match_guests(
     """Return the matching guests of the cluster, or of a node outside the cluster if *on* names only that node.
 
     Args:
-        cluster: must hold GUEST_CONFIGS, and also GUESTS if the selector or the report uses the run state.
         on: the nodes that the selection is limited to; empty for the whole cluster.
         for_listing: the result is for a listing that also shows guests outside the cluster, so it is no error if only
             such guests match.

@@ -19,7 +19,6 @@ from pvefleet.model.verdict import MET, Check, Verdict, unmet
 _COMMAND_TIMEOUT = 110.0
 """Less than the 120 s after which a cluster lock expires."""
 _TIMEOUT = 20.0
-_UNREAD = unmet(f"{RECORD} could not be read")
 
 
 def owe_starts_step(
@@ -100,26 +99,20 @@ def _step(
 
 
 def _are_recorded(cluster: Cluster, *, node: str, vmids: Sequence[int], event: str) -> Verdict:
-    starts = cluster.node(node).owed_starts.or_none
-    if starts is None:
-        return _UNREAD
+    starts = cluster.node(node).owed_starts.value
     pending = [vmid for vmid in vmids if vmid not in starts or starts[vmid].event != event]
     return unmet(f"no start is recorded for {format_vmids(pending)}") if pending else MET
 
 
 def _is_restore_recorded(cluster: Cluster, *, node: str, vmid: int, home: str, event: str) -> Verdict:
-    starts = cluster.node(node).owed_starts.or_none
-    if starts is None:
-        return _UNREAD
+    starts = cluster.node(node).owed_starts.value
     entry = starts.get(vmid)
     is_recorded = entry is not None and entry.is_restored and entry.home == home and event in ("", entry.event)
     return MET if is_recorded else unmet(f"the former node of guest {vmid} is not recorded")
 
 
 def _are_forgotten(cluster: Cluster, *, node: str, vmids: Sequence[int], with_failback: bool = False) -> Verdict:
-    starts = cluster.node(node).owed_starts.or_none
-    if starts is None:
-        return _UNREAD
+    starts = cluster.node(node).owed_starts.value
     pending = [vmid for vmid in vmids if vmid in starts and (with_failback or starts[vmid].is_start)]
     what = "a failover" if with_failback else "a start"
     return unmet(f"{what} is still recorded for {format_vmids(pending)}") if pending else MET

@@ -45,7 +45,7 @@ def ram_state_volumes(conf: GuestConf) -> frozenset[str]:
 
 
 def shared_storages(cluster: Cluster, guest: Guest) -> tuple[str, ...]:
-    """Return the shared storages that hold a guest's disks. The facts must hold REPLICATION."""
+    """Return the shared storages that hold a guest's disks."""
     known = cluster.storages.or_else({})
     used = storages_of(guest.conf) if guest.conf else frozenset[str]()
     return tuple(sorted(name for name in used if name in known and is_shared(known[name])))
@@ -56,7 +56,7 @@ def full_storage_findings(
 ) -> Iterator[Finding]:
     """Yield findings for the guests' storages that are more than *percent* full or whose usage is unknown.
 
-    What the snapshots allocate, such as the RAM in *memory*, counts as used. The facts must hold ROOM and REPLICATION.
+    What the snapshots allocate, such as the RAM in *memory*, counts as used.
     """
     found: dict[tuple[Kind, str, str], dict[str, str]] = defaultdict(dict)
     for (node, name), risk in _risks(cluster, guests, percent, memory or {}).items():

@@ -83,7 +83,6 @@ _CHECK_IF_DOWN = (
     manual_step("Restore access to {node}"),
     pvefleet_step("", TaskCall("guest.unlock {subject}"), condition="If {node} stays down"),
 )
-_EVIDENCE_READS = frozenset({HA, EVIDENCE})
 _TIMEOUT = 15.0
 
 
@@ -118,7 +117,7 @@ class RemoveLock(Procedure[Premise]):
     name: ClassVar[str] = "guest.unlock"
     any_lock: ClassVar[bool] = True
     """Also remove locks of an unknown kind, which requires the task list of every node."""
-    reads: ClassVar[frozenset[Section]] = _EVIDENCE_READS | {GUESTS, GUEST_CONFIGS, HELD_GUESTS, *READS}
+    reads: ClassVar[frozenset[Section]] = frozenset({HA, EVIDENCE, GUESTS, GUEST_CONFIGS, HELD_GUESTS, *READS})
     traits = Traits(status_task="guest.list")
 
     guest: str

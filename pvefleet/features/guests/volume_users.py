@@ -1,7 +1,7 @@
 """Which guests refer to a volume, and the checks that prove that a volume or snapshot is not in use.
 
 Volumes are compared by name alone. Two storages can be the same pool or volume group, and a guest can use a volume that
-has another VMID in its name. The facts must hold GUEST_CONFIGS.
+has another VMID in its name.
 """
 
 from __future__ import annotations

@@ -63,9 +63,8 @@ def diff_declared_jobs(
 ) -> tuple[dict[JobPlace, JobSettings], list[JobChange], list[ReplicationJob]]:
     """Return the jobs to create with their settings, the jobs to change, and the jobs that no entry declares.
 
-    *view* must come from a quorate node. The facts must include GUEST_CONFIGS, and GUESTS if a selector uses the guest
-    state. Raise an error if two entries declare the same replica, if a selector cannot be evaluated, or if a declared
-    job is being removed.
+    *view* must come from a quorate node. Raise an error if two entries declare the same replica, if a selector cannot
+    be evaluated, or if a declared job is being removed.
     """
     wanted = _declared_replicas(cluster, view, entries)
     existing = {(job.guest, effective_target(view, job)): job for job in view.jobs}

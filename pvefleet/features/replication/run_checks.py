@@ -79,7 +79,7 @@ def is_replicating(view: ReplicationView, place: JobPlace) -> bool:
 
 def earlier_runs_have_ended(cluster: Cluster, *, place: JobPlace, since: int) -> Verdict:
     """Check that no job of the guest is running, or that this job has started again after *since*."""
-    owner = _owner(cluster, place)
+    owner = cluster.replication.owners.get(place.owner)
     if owner is None or owner.states is None or owner.running is None:
         return unmet(f"the replication state of {place.owner} could not be read")
     state = _state(owner, place)
@@ -103,7 +103,7 @@ def _why_not_started(view: ReplicationView, place: JobPlace) -> Verdict:
 
 def run_has_succeeded(cluster: Cluster, *, place: JobPlace, since: int) -> Verdict:
     """Check that a run that started after *since* has succeeded. Fail permanently if that run failed."""
-    owner = _owner(cluster, place)
+    owner = cluster.replication.owners.get(place.owner)
     if owner is None or owner.states is None:
         return unmet(f"the replication state of {place.owner} could not be read")
     state = _state(owner, place)
@@ -129,10 +129,6 @@ def run_has_succeeded(cluster: Cluster, *, place: JobPlace, since: int) -> Verdi
 def _elapsed(owner: Owner, started_at: float) -> str:
     """Return the time since *started_at* as text. It is never negative, even if the clock was set back."""
     return span(max(0.0, owner.clock - started_at))
-
-
-def _owner(cluster: Cluster, place: JobPlace) -> Owner | None:
-    return cluster.replication.owners.get(place.owner)
 
 
 def _state(owner: Owner | None, place: JobPlace) -> ReplicationState | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import ClassVar
 
@@ -20,6 +21,7 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.replicas.jobs import job_is_disabled, job_is_enabled
 from pvefleet.features.replication.steps import disable_step, enable_step
+from pvefleet.model.verdict import evaluate
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import make_storage_world
@@ -107,8 +109,9 @@ def test_the_job_disabled_check_fails_without_a_quorate_copy_of_replication_cfg(
     stage.world.kill("pve02")
     stage.world.kill("pve03")
 
-    assert job_is_disabled(facts(stage), job="100-0").why == "replication.cfg could not be read on any quorate node"
-    assert job_is_disabled(facts(stage), job="999-0").met is False
+    verdict = evaluate(partial(job_is_disabled, job="100-0"), facts(stage))
+    assert verdict.why == "replication.cfg on a quorate node could not be read"
+    assert evaluate(partial(job_is_disabled, job="999-0"), facts(stage)).met is False
 
 
 def test_a_nonexistent_replication_job_counts_as_disabled_and_not_as_enabled(tmp_path: Path) -> None:

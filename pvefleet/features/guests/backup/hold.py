@@ -34,7 +34,6 @@ KEEP_HA = "ha"
 """In the *keep* of a release: leave the HA resource ``ignored``."""
 _COMMAND_TIMEOUT = 110.0
 """Less than the 120 s after which a cluster lock expires."""
-_UNREAD = unmet(f"{RECORD} could not be read")
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,8 +55,8 @@ class HeldFor:
 def are_held(cluster: Cluster, *, node: str, vmids: Sequence[int], by: str = "") -> Verdict:
     """Check that the copy of /etc/pve on *node* records a complete hold for these guests, last made *by* if given."""
     held = cluster.node(node).held_guests.or_none
-    if held is None:
-        return _UNREAD
+    if held is None:  # A restore makes this verdict final, so it must not be raised.
+        return unmet(f"{RECORD} could not be read")
     # A guest may be held before it has a configuration, but the hold of an earlier guest with its VMID does not count.
     ended = ended_holds(cluster)
     held = {vmid: guest for vmid, guest in held.items() if not (vmid in ended and vmid in cluster.guests_by_vmid)}
@@ -78,9 +77,7 @@ def are_held_for(cluster: Cluster, *, node: str, vmids: Sequence[int], site: Hel
 
 def are_released(cluster: Cluster, *, node: str, vmids: Sequence[int], keep: Sequence[str] = ()) -> Verdict:
     """Check that the copy of /etc/pve on *node* records no hold for these guests, except for *keep*."""
-    held = cluster.node(node).held_guests.or_none
-    if held is None:
-        return _UNREAD
+    held = cluster.node(node).held_guests.value
     pending = [vmid for vmid in vmids if vmid in held and not _holds_only(held[vmid], keep)]
     return unmet(f"a hold is still recorded for {format_vmids(pending)}") if pending else MET
 
@@ -107,10 +104,8 @@ def are_ignored_by_ha(cluster: Cluster, *, vmids: Sequence[int]) -> Verdict:
 
 
 def release_loses_no_data(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
-    """Check the replication jobs that the release of a guest enables. The facts must also hold the replicas."""
-    held = cluster.node(node).held_guests.or_none
-    if held is None:
-        return _UNREAD
+    """Check the replication jobs that the release of a guest enables."""
+    held = cluster.node(node).held_guests.value
     return reenabling_loses_no_data(cluster, jobs=held[vmid].replication_jobs if vmid in held else ())
 
 
@@ -240,9 +235,7 @@ def stand_ins_step(node: str, jobs: Sequence[str]) -> ActionStep:
 
 
 def _have_stand_ins(cluster: Cluster, *, node: str) -> Verdict:
-    held = cluster.node(node).held_guests.or_none
-    if held is None:
-        return _UNREAD
+    held = cluster.node(node).held_guests.value
     pending = [vmid for vmid, guest in held.items() if guest.lacks_stand_ins]
     return unmet(f"the hold of {format_vmids(pending)} still stops the backups of other guests") if pending else MET
 
@@ -264,9 +257,7 @@ def missing_options_step(node: str, options: Mapping[int, Sequence[str]]) -> Act
 
 
 def _have_missing_options(cluster: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
-    held = cluster.node(node).held_guests.or_none
-    if held is None:
-        return _UNREAD
+    held = cluster.node(node).held_guests.value
     pending = [vmid for vmid in vmids if vmid in held and not held[vmid].missing_options]
     return unmet(f"the missing options of {format_vmids(pending)} are not recorded") if pending else MET
 
@@ -286,9 +277,7 @@ def onboot_step(node: str, vmids: Sequence[int], *, id: str) -> ActionStep:
 
 
 def _get_onboot(cluster: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
-    held, guests = cluster.node(node).held_guests.or_none, cluster.guests_by_vmid
-    if held is None:
-        return _UNREAD
+    held, guests = cluster.node(node).held_guests.value, cluster.guests_by_vmid
     for vmid in vmids:
         if not ((vmid in held and held[vmid].onboot) or (vmid in guests and guests[vmid].starts_at_boot.is_yes)):
             return unmet(f"neither guest {vmid} nor its hold has onboot")

@@ -220,7 +220,7 @@ def site_held_for(cluster: Cluster, vmid: int) -> str:
 
 
 def require_not_held(cluster: Cluster, vmid: int) -> None:
-    """Raise Refused if a guest is or may be held for another cluster. The facts must hold HELD_GUESTS."""
+    """Raise Refused if a guest is or may be held for another cluster."""
     if not held_guests(cluster).is_read:
         raise Refused(UNREAD_HOLDS, hint=suggest(TaskCall("cluster.check")))
     if site := site_held_for(cluster, vmid):

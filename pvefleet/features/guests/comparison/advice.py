@@ -12,6 +12,7 @@ from pvefleet.features.guests.comparison import disks
 from pvefleet.features.guests.comparison.model import Comparison, Difference, GuestVolume
 from pvefleet.features.guests.comparison.staleness import awaits_verification, is_from_rebuild, newer_backup
 from pvefleet.features.guests.comparison.volumes import list_volumes, volume_key
+from pvefleet.features.guests.locks.removal import CONFIG_DIRECTORIES
 from pvefleet.features.guests.sources.archive_configs import ArchiveConfig
 from pvefleet.features.guests.sources.backups import RestorePoint
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
@@ -20,7 +21,6 @@ from pvefleet.model.guests.guest import Guest
 
 NOT_DESTROYED = "Unless destroyed on purpose after the configuration backup"
 """The condition of a restore after a rebuild. A destroyed guest looks like a guest that has lost its disks."""
-_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
 _ON_OTHER_NODE = (Difference.DISK_ON_OTHER_NODE, Difference.NEWER_DISK)
 
 
@@ -66,7 +66,7 @@ def _node_that_ran_last(cluster: Cluster, comparison: Comparison, guest: Guest) 
 def move_config(cluster: Cluster, guest: Guest, node: str) -> Fix:
     """Return the fix for a guest whose configuration is on another node than *node*, on which it last ran."""
     owner = cluster.find_node(guest.node)
-    directory = _DIRECTORIES[guest.type]
+    directory = CONFIG_DIRECTORIES[guest.type]
     file = f"/etc/pve/nodes/{owner.pve_name if owner else guest.node}/{directory}/{guest.vmid}.conf"
     command = shlex.join(("mv", "-n", file, f"/etc/pve/local/{directory}/"))
     return (
@@ -132,7 +132,9 @@ def _create_config(
     wanted = {volume_key(disk.volume, cluster.storages.or_else({})) for disk in disks.volume_disks(archive)}
     if len(nodes) > 1 or wanted != {volume.key for volume in volumes if volume.is_visible_on(node)}:
         return ()
-    file = shlex.quote(f"/etc/pve/nodes/{cluster.node(node).pve_name}/{_DIRECTORIES[archive.type]}/{point.vmid}.conf")
+    file = shlex.quote(
+        f"/etc/pve/nodes/{cluster.node(node).pve_name}/{CONFIG_DIRECTORIES[archive.type]}/{point.vmid}.conf"
+    )
     extract = shlex.join(("pvesm", "extractconfig", point.volid))
     # The first extraction keeps a failure from leaving an empty file. pmxcfs refuses a second file for a VMID.
     command = f"test ! -e {file} && {extract} >/dev/null && {extract} | grep -v '^#qmdump#' >{file}"

@@ -3,8 +3,7 @@
 Failover, migration, drain, HA rules, forecasts and the drill all ask here. Free memory and pool space are not part of
 the answer: they depend on the other guests of a plan, and :class:`TargetNode` keeps that account.
 
-The facts hold GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM. A source that was not read is a doubt, never an
-obstacle.
+A source that was not read is a doubt, never an obstacle.
 """
 
 from __future__ import annotations

@@ -75,7 +75,7 @@ def why_unsendable(datasets: Iterable[str], source: tuple[str, Pool], target: tu
 def replica_fit_findings(
     cluster: Cluster, wanted: Iterable[JobPlace], *, enabled: Iterable[JobPlace] = ()
 ) -> Iterator[Finding]:
-    """Yield what blocks these replicas, singly or together. The facts must hold REPLICATION, GUEST_CONFIGS and ZFS.
+    """Yield what blocks these replicas, singly or together.
 
     The existing jobs that are to be *enabled* are checked only for space. After a salvage, they send a full replica.
     """
@@ -86,10 +86,7 @@ def replica_fit_findings(
 
 
 def overwrite_findings(cluster: Cluster, copy: JobPlace) -> Iterator[Finding]:
-    """Yield the data that a run would destroy on its target, or that this is unknown.
-
-    The facts must hold REPLICATION, GUEST_CONFIGS and ZFS.
-    """
+    """Yield the data that a run would destroy on its target, or that this is unknown."""
     last = tuple(last_copy.findings(cluster, ((copy.guest, copy.target),), overwritten=True))
     found = target_only_data(cluster, copy.job, source=copy.owner, target=copy.target)
     if last:
@@ -106,7 +103,7 @@ def overwrite_findings(cluster: Cluster, copy: JobPlace) -> Iterator[Finding]:
 def unusable_replica_findings(cluster: Cluster, copy: JobPlace) -> Iterator[Finding]:
     """Yield a finding if every run of an existing job fails, as after an interrupted first replication.
 
-    The facts must also hold GUESTS: a pending import must be ended before its volume is renamed.
+    A pending import must be ended before its volume is renamed.
     """
     found = target_only_data(cluster, copy.job, source=copy.owner, target=copy.target) or ()
     if unrelated := tuple(_unrelated_volume_findings(copy, found)):

@@ -49,7 +49,7 @@ class NodeStorages:
 
 @cached_per_facts
 def node_storages(cluster: Cluster, node: str) -> NodeStorages | None:
-    """Return the storages of *node*, or None if storage.cfg was not read. The facts need REPLICATION_CONFIG."""
+    """Return the storages of *node*, or None if storage.cfg was not read."""
     defined = cluster.storages.or_none
     pve_name = cluster.names.in_cluster(node)
     return None if defined is None else NodeStorages(defined, node, pve_name)

@@ -1,7 +1,7 @@
 """Does a guest's node have its volumes, and if not, which node does?
 
-The facts hold GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and LOCAL_VOLUMES. A storage that was not listed is no
-obstacle: Proxmox VE imports a pool or activates a volume group when a guest needs it.
+A storage that was not listed is no obstacle: Proxmox VE imports a pool or activates a volume group when a guest needs
+it.
 """
 
 from __future__ import annotations
@@ -79,10 +79,7 @@ def misplaced_disks(cluster: Cluster, guest: Guest) -> Obstacle | None:
 
 
 def leftover_snapshots(cluster: Cluster, guest: Guest, name: str, disks: Mapping[str, str]) -> Iterator[Obstacle]:
-    """Yield the *disks* that still have the temporary snapshot *name* of a killed task.
-
-    ZFS disks need ZFS, LVM-thin needs LOCAL_VOLUMES, and the other storages need VOLUMES.
-    """
+    """Yield the *disks* that still have the temporary snapshot *name* of a killed task."""
     storages, pool = cluster.storages.or_else({}), pool_of(cluster, guest.node)
     for key, volume in disks.items() if name not in expected_snapshots(guest) else ():
         storage, _, disk = volume.partition(":")

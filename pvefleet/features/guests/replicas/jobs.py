@@ -13,12 +13,11 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.comments import withhold
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.task_call import TaskCall
+from pvefleet.facts.observation import Seen
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target, schedule_of
 from pvefleet.model.verdict import MET, Verdict, unmet
-
-_NOT_READ = "replication.cfg could not be read on any quorate node"
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,17 +47,15 @@ def quorate_view(cluster: Cluster) -> ReplicationView | None:
     return seen if seen.file is not None and is_authoritative else None
 
 
-def quorate_jobs(cluster: Cluster) -> tuple[ReplicationJob, ...] | None:
-    """Return the jobs of :func:`quorate_view`, sorted by guest and job number."""
-    view = quorate_view(cluster)
-    return view.jobs if view else None
+def _checked_view(cluster: Cluster) -> ReplicationView:
+    return Seen.derived("replication.cfg on a quorate node", quorate_view(cluster)).value
 
 
 def require_quorate_view(cluster: Cluster) -> ReplicationView:
     """Return :func:`quorate_view`. Raise Refused if no quorate node was read."""
     view = quorate_view(cluster)
     if view is None:
-        raise Refused(f"{_NOT_READ}: {_why_not_read(cluster)}")
+        raise Refused(f"replication.cfg could not be read on any quorate node: {_why_not_read(cluster)}")
     return view
 
 
@@ -101,19 +98,13 @@ def pvesr_node(view: ReplicationView, guest: int) -> str:
 
 def job_is_disabled(cluster: Cluster, *, job: str) -> Verdict:
     """Check that the job no longer runs, because it is disabled or has been removed."""
-    view = quorate_view(cluster)
-    if view is None:
-        return unmet(_NOT_READ)
-    found = view.jobs_by_id.get(job)
+    found = _checked_view(cluster).jobs_by_id.get(job)
     return MET if found is None or found.disabled else unmet(f"replication job {job} is enabled")
 
 
 def job_is_enabled(cluster: Cluster, *, job: str) -> Verdict:
     """Check that the job exists and is enabled."""
-    view = quorate_view(cluster)
-    if view is None:
-        return unmet(_NOT_READ)
-    found = view.jobs_by_id.get(job)
+    found = _checked_view(cluster).jobs_by_id.get(job)
     if found is None:
         return unmet(f"replication job {job} does not exist")
     return unmet(f"replication job {job} is disabled") if found.disabled else MET
@@ -123,9 +114,7 @@ def job_has_settings(
     cluster: Cluster, *, job: str, target: str, settings: JobSettings, replaced: str | None = None
 ) -> Verdict:
     """Check that the job exists with this target and these settings. *replaced* is its comment before the change."""
-    view = quorate_view(cluster)
-    if view is None:
-        return unmet(_NOT_READ)
+    view = _checked_view(cluster)
     found = view.jobs_by_id.get(job)
     if found is None:
         return unmet(f"replication job {job} does not exist")
@@ -139,9 +128,7 @@ def job_has_settings(
 
 def jobs_are_removed(cluster: Cluster, *, jobs: tuple[str, ...]) -> Verdict:
     """Check that the jobs have been removed completely."""
-    view = quorate_view(cluster)
-    if view is None:
-        return unmet(_NOT_READ)
+    view = _checked_view(cluster)
     found = next((job for job in view.jobs if job.id in jobs), None)
     if found is None:
         return MET
@@ -153,9 +140,7 @@ def jobs_are_removed(cluster: Cluster, *, jobs: tuple[str, ...]) -> Verdict:
 
 def jobs_marked_for_removal(cluster: Cluster, *, jobs: tuple[str, ...], how: str) -> Verdict:
     """Check that each job is removed, or is marked for removal as *how*: ``full`` or ``local``."""
-    view = quorate_view(cluster)
-    if view is None:
-        return unmet(_NOT_READ)
+    view = _checked_view(cluster)
     found = next((job for job in view.jobs if job.id in jobs and job.remove_job != how), None)
     return unmet(f"replication job {found.id} is not marked for removal") if found else MET
 

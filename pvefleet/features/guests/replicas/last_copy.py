@@ -34,7 +34,6 @@ def findings(cluster: Cluster, removed: Iterable[tuple[int, str]], *, overwritte
     """Yield a finding for each guest that would lose the last copy of its data.
 
     Args:
-        cluster: must hold REPLICATION, GUEST_CONFIGS and ZFS.
         removed: pairs of a VMID and a node that loses its volumes of that guest. All of them are removed together.
         overwritten: a replication run would destroy the data. A run cannot overwrite a volume that is not a replica.
     """
@@ -101,7 +100,7 @@ def data_survives_job_removal(cluster: Cluster, *, jobs: Collection[str]) -> Ver
 
 
 def disks_missing_on_owner(cluster: Cluster, vmid: int) -> tuple[str, ...]:
-    """Return the guest's disks that are known to be missing on its owner. The facts are as for :func:`findings`."""
+    """Return the guest's disks that are known to be missing on its owner."""
     state = _replica_state(cluster)
     pool = state.pools.get(state.view.node_of(vmid))
     disks = state.disks(vmid) or frozenset()

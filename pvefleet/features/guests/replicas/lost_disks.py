@@ -70,7 +70,7 @@ class WithoutDisks:
 
 
 def without_disks(view: ReplicationView) -> Mapping[int, WithoutDisks]:
-    """Return the guests whose data exists only on other nodes, by VMID. *view* needs REPLICATION and GUEST_CONFIGS."""
+    """Return the guests whose data exists only on other nodes, by VMID."""
     if not view.storages.is_read or not view.guests.is_read:
         return {}
     found = {}

@@ -48,7 +48,7 @@ def zfs_datasets(conf: GuestConf | GuestSnapshot, storages: Mapping[str, Storage
 
 
 def datasets_without_snapshot(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
-    """Return the guest's existing datasets that lack *snapshot*. The facts must hold ZFS and REPLICATION."""
+    """Return the guest's existing datasets that lack *snapshot*."""
     pool, storages = pools_by_node(cluster).get(guest.node), cluster.storages.or_none
     if pool is None or storages is None:
         return ()

@@ -6,11 +6,13 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import Protocol
 
 from pvefleet.core.formatting import listed
+from pvefleet.facts.observation import Seen
 from pvefleet.features.guests.steps.guest_marks import marked_guest
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import owners_for_change_on, unanimous_owners, why_owners_are_unconfirmed
 from pvefleet.model.membership import lacks_pmxcfs, unresponsive_members
 from pvefleet.model.node import ClusterNode
+from pvefleet.model.replicas.target_only import Pool, pool_of
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 
 
@@ -111,6 +113,11 @@ def runs_nowhere_else(cluster: Cluster, *, guests: Iterable[TargetedGuest], prev
     return MET
 
 
+def known_pool(cluster: Cluster, node: str) -> Pool:
+    """Return the contents of a node's ZFS pools. Raise Unread if they were not read."""
+    return Seen.derived(f"the ZFS pools of {node}", pool_of(cluster, node)).value
+
+
 def is_running_on_target(cluster: Cluster, guest: TargetedGuest) -> bool:
     """Return whether the guest is known to be running on its target node."""
     return cluster.is_running(guest.vmid, on=guest.target).is_yes
@@ -131,10 +138,8 @@ def is_quorate_and_owners_agree(cluster: Cluster, *, node: str) -> Verdict:
 
 def does_not_run(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
     """Check that the guest is known to have no process on *node*."""
-    found = cluster.has_process(vmid, on=node)
-    if found.is_unknown:
-        return unmet(f"the running guests on {node} could not be read")
-    return unmet(f"guest {vmid} is running on {node}") if found.is_yes else MET
+    has_process = vmid in cluster.node(node).guest_processes.value.with_process
+    return unmet(f"guest {vmid} is running on {node}") if has_process else MET
 
 
 def runs_on(cluster: Cluster, *, node: str, vmid: int) -> Verdict:

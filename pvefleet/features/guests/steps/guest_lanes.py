@@ -98,5 +98,5 @@ class PlacedGuest:
 
 
 def place_of(cluster: Cluster, guest: Guest) -> PlacedGuest:
-    """Return the guest with its node and shared storages. The facts must hold REPLICATION."""
+    """Return the guest with its node and shared storages."""
     return PlacedGuest(guest.vmid, guest.type, guest.node, shared_storages(cluster, guest))

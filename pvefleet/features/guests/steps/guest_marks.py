@@ -63,7 +63,7 @@ def is_free_to_change(cluster: Cluster, *, node: str, vmid: int, removable_locks
     """Check that the guest is on *node*, unlocked and not being replicated, and that /etc/pve is writable.
 
     A lock that a running task holds and a replication run can be waited for. The locks in *removable_locks* do not
-    block if no task is running, because the caller removes them. The facts must hold GUEST_MARKS.
+    block if no task is running, because the caller removes them.
     """
     writable = cluster_health.is_pmxcfs_writable(cluster, node=node)
     if not writable.met:
@@ -158,8 +158,7 @@ def is_unlocked(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
 def snapshot_task_succeeded(cluster: Cluster, *, node: str, vmid: int, task: str, name: str, creates: bool) -> Verdict:
     """Check that the task that creates (with *creates*) or deletes the snapshot *name* has not failed.
 
-    A failed task that left neither a lock of its own nor an incomplete snapshot counts as undone. The facts must hold
-    GUEST_MARKS and TASKS.
+    A failed task that left neither a lock of its own nor an incomplete snapshot counts as undone.
     """
     found = task_on(cluster, node=node, task=task)
     if found is None:

@@ -33,10 +33,10 @@ _TRANSITION_TIMEOUT = 4 * 3600.0
 _MAX_EXPLAINED = 5
 
 
-def promise_unchanged(guests: Iterable[Guest], *, same_node: bool = False) -> tuple[GuestPromise, ...]:
+def promise_unchanged(guests: Iterable[Guest]) -> tuple[GuestPromise, ...]:
     """Promise that guests keep their present state. No promise is made for a guest whose state is unknown."""
     return tuple(
-        GuestPromise(guest.vmid, guest.type, guest.state is GuestState.RUNNING, guest.node if same_node else "")
+        GuestPromise(guest.vmid, guest.type, guest.state is GuestState.RUNNING)
         for guest in guests
         if guest.state in (GuestState.RUNNING, GuestState.STOPPED)
     )
@@ -89,7 +89,7 @@ def promise_diagnosis(promises: Sequence[GuestPromise]) -> Diagnosis:
 
 
 def promise_checks(promises: Sequence[GuestPromise]) -> tuple[Check, ...]:
-    """Return the ``settled`` checks of an action that ends only when *promises* hold. They need :func:`reads_for`."""
+    """Return the ``settled`` checks of an action that ends only when *promises* hold."""
     return (partial(guests_as_promised, promises=tuple(promises)),) if promises else ()
 
 

@@ -15,7 +15,7 @@ from pvefleet.model.guests.guest import GuestState
 def guest_repairs(cluster: Cluster, *, promise: GuestPromise) -> Iterator[NextStep]:
     """Yield the repairs in order: a second instance, the lock of a migration, and a guest that should be running.
 
-    The facts must hold GUESTS, and GUEST_MARKS for the lock. Each command checks again that no task uses the guest.
+    Each command checks again that no task uses the guest.
     """
     inventory, vmid, label = cluster.guest_inventory, promise.vmid, promise.label
     guest = cluster.guests_by_vmid.get(vmid)

@@ -32,7 +32,7 @@ Place = tuple[str, int]
 
 
 def import_processes(cluster: Cluster, node: str) -> tuple[PendingImport, ...] | None:
-    """Return all import processes on *node*, or None if they are unknown. The facts must hold GUESTS."""
+    """Return all import processes on *node*, or None if they are unknown."""
     seen = cluster.node(node).pending_imports
     return seen.or_none if seen else None
 

@@ -57,7 +57,7 @@ class PowerTask:
 
 
 def power_tasks(cluster: Cluster, node: str, vmid: int) -> Sequence[PowerTask]:
-    """Return the guest's running tasks on *node*, the oldest first. The facts must hold :data:`READS`."""
+    """Return the guest's running tasks on *node*, the oldest first."""
     return _by_guest(cluster).get((node, str(vmid)), ())
 
 
