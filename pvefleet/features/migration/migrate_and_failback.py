@@ -128,10 +128,6 @@ class Premise:
     recorded: tuple[int, ...] = field(default=(), compare=False)
 
 
-def _replica_ids(premise: Premise) -> str:
-    return ", ".join(str(replica.guest.vmid) for replica in premise.from_copies)
-
-
 def _guest_labels(premise: Premise) -> list[str]:
     """Return the labels of the guests that move, such as ``VM 100``."""
     going = [(migration.type, migration.vmid) for migration in (*premise.trips, *premise.spread)]
@@ -204,7 +200,7 @@ class _MigrationProcedure(Procedure[Premise]):
         """Return a text if guests are recovered from replicas, because later writes are lost."""
         if premise is None or not premise.from_copies:
             return Confirmation()
-        vmids = _replica_ids(premise)
+        vmids = ", ".join(str(replica.guest.vmid) for replica in premise.from_copies)
         return Confirmation(f"recover {vmids} from replica")
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
@@ -314,7 +310,10 @@ class _MigrationProcedure(Procedure[Premise]):
                 yield pvefleet_step(text, TaskCall("guest.migrate", vmids, source))
 
     def _plan(self, cluster: Cluster) -> MigrationPlan:
-        return migration_plan(cluster, self.guests, self.to, self.mode, self.accepted)
+        with_ha = self.mode is not MigrationMode.SWITCHOVER
+        return migration_plan(
+            cluster, self.guests, self.to, self.mode, self.accepted, with_ha=with_ha, storage_map=self.storage_map
+        )
 
     def _row(self, guest: Migration) -> GuestMove:
         """Return the row for a migrated guest. Switchover and failback show the data loss, and not the method."""
@@ -449,11 +448,6 @@ class Migrate(_MigrationProcedure):
     nothing_to_move: ClassVar[str] = "all selected guests are already on the target node"
     action: ClassVar[str] = "migrate {guests} to {to}"
 
-    def _plan(self, cluster: Cluster) -> MigrationPlan:
-        return migration_plan(
-            cluster, self.guests, self.to, self.mode, self.accepted, with_ha=True, storage_map=self.storage_map
-        )
-
     def _row(self, guest: Migration) -> GuestMove:
         row = migration_row(guest)
         return replace(row, how=f"{row.how}, by HA") if guest.ha else row
@@ -488,9 +482,6 @@ class Failback(_MigrationProcedure):
         # The record of a guest that is still owed a start remains until that start.
         recorded = owed.owed_failbacks(cluster).keys() - owed.owed_starts(cluster).or_else({}).keys()
         return replace(premise, recorded=tuple(guest.vmid for guest in premise.trips if guest.vmid in recorded))
-
-    def _plan(self, cluster: Cluster) -> MigrationPlan:
-        return migration_plan(cluster, self.guests, self.to, self.mode, self.accepted, with_ha=True)
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         """Continue the rescue. Without a recorded failover, a guest whose job has run must be named from now on."""

@@ -82,7 +82,6 @@ def migration_plan(
     """Plan the migration to the node *to*, or to any other node if it is empty. Guests already on *to* are skipped.
 
     Args:
-        cluster: must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS and ROOM.
         accepted: the accepted risks, each as ``CODE:SUBJECT``.
         with_ha: HA may be asked to move HA guests.
     """
