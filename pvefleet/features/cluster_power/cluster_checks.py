@@ -93,17 +93,8 @@ def guests_are_off(cluster: Cluster, *, guests: Sequence[ClusterGuest], boots: B
     return failed_permanently("; ".join(failed)) if failed else MET
 
 
-def started_or_failed(cluster: Cluster, *, guests: Sequence[ClusterGuest], key: str) -> Verdict:
-    """Check that each guest is running or has failed to start, so that the next group can start."""
-    return _running(cluster, guests, key, strict=False)
-
-
-def all_guests_running(cluster: Cluster, *, guests: Sequence[ClusterGuest], key: str) -> Verdict:
-    """Check that all of these guests are running."""
-    return _running(cluster, guests, key, strict=True)
-
-
-def _running(cluster: Cluster, guests: Sequence[ClusterGuest], key: str, *, strict: bool) -> Verdict:
+def all_guests_running(cluster: Cluster, *, guests: Sequence[ClusterGuest], key: str, strict: bool = True) -> Verdict:
+    """Check that these guests are running. Unless *strict*, a failed start passes, so the next group can start."""
     waiting, failed, owners = [], [], unanimous_owners(cluster).or_else({})
     for guest in guests:
         runs = cluster.is_running(guest.vmid, on=guest.node)

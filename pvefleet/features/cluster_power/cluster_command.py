@@ -32,6 +32,7 @@ from pvefleet.features.cluster_power.emergency import record, restore
 from pvefleet.features.cluster_power.emergency.record import RECORDS, NewerFormat, NodeRecord, read_records
 from pvefleet.features.cluster_power.shutdown_cluster import Premise, ShutdownCluster
 from pvefleet.features.cluster_power.start_cluster import StartCluster
+from pvefleet.features.guest_power import was_running
 from pvefleet.features.node_power.command import node_power
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.standing import without_unjoined_nodes
@@ -83,9 +84,7 @@ def start(fleet: Fleet, minutes: str, options: ChangeOptions, *, discard: bool =
     recorded = read_last_shutdown(fleet, known.runs)
     if recorded and not options.plan:
         close_shutdown(fleet, *recorded, options)
-    cluster = fleet.facts(
-        LAST_SHUTDOWN, *(missed_shutdown.READS if recorded and _absent_nodes(fleet, recorded) else ())
-    )
+    cluster = fleet.facts(LAST_SHUTDOWN, *(was_running.SECTIONS if recorded and _absent_nodes(fleet, recorded) else ()))
     return run_change(fleet, pending_start(fleet, known.runs, cluster, discard=discard), options)
 
 
@@ -103,7 +102,7 @@ def _is_marked_as_pending(fleet: Fleet, run: str) -> bool:
 def pending_start(fleet: Fleet, known: Sequence[KnownRun], cluster: Cluster, *, discard: bool = False) -> StartCluster:
     """Return the procedure that reverses the last shutdown, and any earlier one whose start it has interrupted.
 
-    The facts need LAST_SHUTDOWN and, if a node has missed the shutdown, the sections of :mod:`missed_shutdown`.
+    The facts need LAST_SHUTDOWN and, if a node has missed the shutdown, ``was_running.SECTIONS``.
     """
     last, marked = read_last_shutdown(fleet, known), marked_shutdown(cluster)
     if last and not last[1].boots and not discard:

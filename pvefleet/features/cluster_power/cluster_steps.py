@@ -104,7 +104,7 @@ def start_step(
         before=before,
         check_other_nodes=False,
         check_earlier_tasks=False,
-        done=(partial(cluster_checks.started_or_failed, guests=guests, key=key),),
+        done=(partial(cluster_checks.all_guests_running, guests=guests, key=key, strict=False),),
         settled=guest_state.promise_checks(promises),
         parallel=True,
         timeout=start_stop.BOOT_TIMEOUT + start_stop.start_timeout(starts),

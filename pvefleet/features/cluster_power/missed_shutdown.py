@@ -14,7 +14,6 @@ from pvefleet.features.guests.selector import ALL_GUESTS
 from pvefleet.features.guests.startup import startup_of
 from pvefleet.model.cluster import Cluster
 
-READS = was_running.SECTIONS
 _MAX_RECORD_AGE = 3600.0
 """Seconds before the shutdown. The guests of a node that has been offline for longer may have been replaced."""
 

@@ -169,7 +169,7 @@ def standby_remarks(standbys: Sequence[str]) -> Iterator[NextStep]:
 
 
 def auto_start_findings(cluster: Cluster, *, blocking: bool = False) -> Iterator[Finding]:
-    """Yield a finding if no node could carry out an automatic start. The facts need the BLACK_BOX section.
+    """Yield a finding if no node could carry out an automatic start.
 
     With *blocking*, the finding refuses the shutdown until it is accepted.
     """

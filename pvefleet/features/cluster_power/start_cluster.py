@@ -54,10 +54,11 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.guests.ownership import unanimous_owners
+from pvefleet.model.replicas import unsalvaged
 from pvefleet.model.runs.last_shutdown import marked_shutdown
 
 READS = frozenset({GUEST_MARKS, HA, TASKS, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS}).union(
-    owed.READS, keep_in_place.READS, provider_order.READS
+    owed.READS, unsalvaged.READS, provider_order.READS
 )
 _HA_START_TIMEOUT = 600.0
 _CEPH_TIMEOUT = 900.0

@@ -11,16 +11,17 @@ from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import STORAGES
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
-from pvefleet.features.cluster_power import cluster_checks, missed_shutdown, start_cluster
+from pvefleet.features.cluster_power import cluster_checks, start_cluster
 from pvefleet.features.cluster_power.provider_order import with_provider_levels
 from pvefleet.features.cluster_power.start_cluster import StartCluster
+from pvefleet.features.guest_power import was_running
 from pvefleet.features.guests.placement.fit import Doubt
 from pvefleet.features.guests.placement.node_fit import needs_of
 from pvefleet.features.maintenance import ceph_steps
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, first_unmet, unmet
 
-READS = start_cluster.READS | {STORAGES, SEPARATE_STORAGES, REPLICATION, *missed_shutdown.READS}
+READS = start_cluster.READS | {STORAGES, SEPARATE_STORAGES, REPLICATION, *was_running.SECTIONS}
 
 
 def is_ready(cluster: Cluster, start: StartCluster) -> Verdict:

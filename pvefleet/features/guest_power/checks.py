@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from pvefleet.facts.guests.machine_states import FROZEN, MACHINE_STATES, RUNNING
+from pvefleet.facts.guests.machine_states import FROZEN, RUNNING
 from pvefleet.facts.guests.tasks import GuestTask
 from pvefleet.features.guest_power.premise import PowerGuest
 from pvefleet.features.guest_power.sources.instances import GUEST_INSTANCES
@@ -21,7 +21,6 @@ from pvefleet.model.nodes.releases import OVERRULE_SHUTDOWN_SINCE, release_of
 from pvefleet.model.runs import detached_tasks
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
 
-QEMU_READS = frozenset({MACHINE_STATES})
 _START_TASKS = ("qmstart", "vzstart")
 
 
@@ -43,8 +42,7 @@ def instance_of(cluster: Cluster, guest: PowerGuest) -> str | None:
 
 def managed_state(cluster: Cluster, guest: PowerGuest) -> str | None:
     """Return the requested HA state if ``qm`` and ``pct`` leave the guest to HA, else empty; None if it is unknown."""
-    node = cluster.responding_node(guest.node)
-    if node and in_no_cluster(node) and guest.node in cluster.outside_hosts:
+    if in_no_cluster(cluster.node(guest.node)) and guest.node in cluster.outside_hosts:
         return ""
     ha = cluster.ha
     if not ha.resources.is_read:
@@ -76,13 +74,8 @@ def _last_tasks(cluster: Cluster) -> Mapping[tuple[str, int | None], GuestTask]:
 
 def can_start_guests(cluster: Cluster, *, node: str) -> Verdict:
     """Check that the node has quorum, or is in no cluster, and that its /etc/pve is writable."""
-    quorate = MET if _is_standalone(cluster, node) else gates.has_quorum(cluster, node=node)
+    quorate = MET if in_no_cluster(cluster.node(node)) else gates.has_quorum(cluster, node=node)
     return cluster_health.is_pmxcfs_writable(cluster, node=node) if quorate.met else quorate
-
-
-def _is_standalone(cluster: Cluster, name: str) -> bool:
-    node = cluster.responding_node(name)
-    return node is not None and in_no_cluster(node)
 
 
 def no_other_node_runs(cluster: Cluster, *, guest: PowerGuest) -> Verdict:
@@ -100,7 +93,9 @@ def is_owned_and_runs_nowhere_else(cluster: Cluster, *, guest: PowerGuest) -> Ve
     if not (verdict := no_other_node_runs(cluster, guest=guest)).met:
         return verdict
     return (
-        MET if _is_standalone(cluster, guest.node) else gates.still_owns(cluster, node=guest.node, vmids=(guest.vmid,))
+        MET
+        if in_no_cluster(cluster.node(guest.node))
+        else gates.still_owns(cluster, node=guest.node, vmids=(guest.vmid,))
     )
 
 

@@ -12,7 +12,6 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep
-from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.features.guest_power import checks
 from pvefleet.features.guest_power.premise import PowerGuest, Premise
 from pvefleet.features.guests.backup import hold, other_site, standby
@@ -22,8 +21,6 @@ from pvefleet.features.guests.steps import gates
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.verdict import MET, Verdict, unmet
-
-START_READS: Reads = standby.READS | {OtherCluster()}
 
 
 def held_link(cluster: Cluster, guest: Guest) -> SiteLink | None:

@@ -25,13 +25,14 @@ from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import HOST_RESOURCES
 from pvefleet.facts.observation import ProblemKind, Seen, polled
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
-from pvefleet.facts.section import Reads
+from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.guest_power import checks, other_site, provider_checks, steps
 from pvefleet.features.guest_power.impact import impact_lines, labels
@@ -44,7 +45,7 @@ from pvefleet.features.guest_power.obstacles import (
 from pvefleet.features.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
 from pvefleet.features.guest_power.sources.instances import GUEST_INSTANCES
 from pvefleet.features.guests import owed, rescue, start_checks
-from pvefleet.features.guests.backup import hold
+from pvefleet.features.guests.backup import hold, standby
 from pvefleet.features.guests.backup.other_site import require_not_held
 from pvefleet.features.guests.backup.restore_tests import is_test_guest
 from pvefleet.features.guests.findings import outside_guest_findings, outside_owner_findings
@@ -77,7 +78,7 @@ class ChangePower(Procedure[Premise]):
     """
 
     action: ClassVar[Action]
-    reads: ClassVar[Reads] = _READS | checks.QEMU_READS
+    reads: ClassVar[Reads] = _READS | {MACHINE_STATES}
     traits = Traits(
         stops_all=False,
         per_guest_codes=frozenset(kind.code for kind in (*kinds_in(guest_power), IMPORT_PENDING)),
@@ -139,7 +140,7 @@ class ChangePower(Procedure[Premise]):
         return Premise(
             tuple(assessment.pending),
             blocked,
-            ha_manager_node(cluster, cluster.ha) if uses_ha else "",
+            ha_manager_node(cluster) if uses_ha else "",
             tuple(
                 node.name
                 for node in cluster.responding_nodes
@@ -210,7 +211,7 @@ class StartGuests(ChangePower):
 
     name: ClassVar[str] = "guest.start"
     action: ClassVar[Action] = Action.START
-    reads: ClassVar[Reads] = ChangePower.reads | _START_READS | other_site.START_READS
+    reads: ClassVar[Reads] = ChangePower.reads | _START_READS | standby.READS | {OtherCluster()}
 
     off: tuple[tuple[str, str], ...] = ()
 

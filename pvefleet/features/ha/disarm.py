@@ -35,6 +35,7 @@ from pvefleet.features.ha.standby_gate import started_by_armed_ha, with_standby_
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import offline_and_unreachable
 from pvefleet.model.ha.state import HaModel, is_natively_disarmed
+from pvefleet.model.replicas import unsalvaged
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,15 +68,11 @@ class Premise:
 
 
 @dataclass(frozen=True, slots=True)
-class _SwitchHa(Procedure[Premise]):
-    reads: ClassVar[Reads] = frozenset({COROSYNC, HA})
-
-
-@dataclass(frozen=True, slots=True)
-class DisarmHa(_SwitchHa):
+class DisarmHa(Procedure[Premise]):
     """Disarm HA. *mode* is the resource mode while HA is disarmed: ``freeze`` or ``ignore``."""
 
     name: ClassVar[str] = "ha.disarm"
+    reads: ClassVar[Reads] = frozenset({COROSYNC, HA})
     traits = Traits(depends_on=("version",), edits_cluster_files=False)
 
     mode: str = "freeze"
@@ -103,7 +100,7 @@ class DisarmHa(_SwitchHa):
             if disarmed or systemd_services.all_support_disarm(cluster)
             else systemd_services.service_stop_order(cluster)
         )
-        through = ha_manager_node(cluster, view)
+        through = ha_manager_node(cluster)
         return Premise(through, view.has_resources, disarmed, service_nodes=services, offline=offline)
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
@@ -144,7 +141,7 @@ class DisarmHa(_SwitchHa):
 
 
 @dataclass(frozen=True, slots=True)
-class ArmHa(_SwitchHa):
+class ArmHa(Procedure[Premise]):
     """Arm HA again, once every node is online or confirmed down.
 
     Attributes:
@@ -153,7 +150,7 @@ class ArmHa(_SwitchHa):
     """
 
     name: ClassVar[str] = "ha.arm"
-    reads: ClassVar[Reads] = _SwitchHa.reads | guest_state.READS | keep_in_place.READS | {EVIDENCE, HELD_GUESTS}
+    reads: ClassVar[Reads] = guest_state.READS | unsalvaged.READS | {COROSYNC, EVIDENCE, HELD_GUESTS}
     traits = Traits(step_guard=with_standby_gate)
 
     stated_off: tuple[tuple[str, str], ...] = field(default=(), metadata=stored_as("off"))
@@ -191,7 +188,7 @@ class ArmHa(_SwitchHa):
         ignored = keep_in_place.ignored_sids(kept)
         queue = view.files.commands.or_none if services and view.files else None
         return Premise(
-            ha_manager_node(cluster, view),
+            ha_manager_node(cluster),
             view.has_resources,
             disarmed=natively_disarmed or bool(services),
             frozen=disarm_steps.frozen_on_offline_nodes(cluster, view),

@@ -43,7 +43,6 @@ def estimate_placement(
     """Predict the outcome of every HA resource if the nodes in *lost* fail and the nodes in *drained* are drained.
 
     Args:
-        cluster: must contain HA, GUESTS and GUEST_CONFIGS, and also ROOM if the scheduler does more than count guests.
         view: the current HA model, or one with changed rules.
     """
     online = view.available_nodes.or_else(frozenset()) - lost - drained

@@ -25,7 +25,6 @@ from pvefleet.model.ha.state import HaModel
 from pvefleet.model.replicas import unsalvaged
 from pvefleet.model.verdict import MET, Verdict, unmet
 
-READS = unsalvaged.READS
 _TIMEOUT = 30.0
 
 
@@ -55,7 +54,7 @@ class KeptGuest:
 
 
 def guests_to_keep(cluster: Cluster) -> tuple[KeptGuest, ...]:
-    """Return the resources that an armed HA may migrate over their unreplicated data. The facts must hold READS."""
+    """Return the resources that an armed HA may migrate over their unreplicated data."""
     ha = armed_model(cluster.ha)
     endangered = _endangered(cluster, ha)
     remaining = endangered

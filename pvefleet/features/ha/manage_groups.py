@@ -13,15 +13,10 @@ from pvefleet.core.findings.ha import HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
 from pvefleet.core.stored_names import stored_as
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
-from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.reports.runs import Details, GuestMove
-from pvefleet.facts.section import Section
-from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.features.guests.sources.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
-from pvefleet.features.ha import estimate, impact, resource_steps, rule_steps
-from pvefleet.features.ha.manage_rules import READS
+from pvefleet.features.ha import estimate, resource_steps, rule_steps
+from pvefleet.features.ha.manage_rules import ManagePlacement, require_existing
 from pvefleet.features.ha.resource_steps import HaSettings, ResourceChange, settings_of
 from pvefleet.features.ha.rule_request import RuleRequest, requested_group, requested_members
 from pvefleet.features.ha.rule_settings import RuleSettings, configured_groups, require_group_support, with_group
@@ -48,17 +43,14 @@ class Premise:
 
 
 @dataclass(frozen=True, slots=True)
-class _ManageGroup(Procedure[Premise]):
+class _ManageGroup(ManagePlacement[Premise]):
     """The base class of procedures that change one HA group and its members."""
-
-    reads: ClassVar[frozenset[Section]] = READS | {ZFS, BANDWIDTH_LIMITS}
 
     group: str
 
     @property
-    def typed_comment(self) -> str:
-        """The comment that the operator has asked for."""
-        return ""
+    def summary(self) -> str:
+        return f"{self.verb} HA group {self.group}"
 
     def new_settings(
         self, cluster: Cluster, ha: HaModel, before: RuleSettings | None, members: Collection[str]
@@ -110,18 +102,7 @@ class _ManageGroup(Procedure[Premise]):
         if steps:
             yield Lane((*steps, *guest_state.verification_step(premise.promises)))
 
-    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
-        return impact.move_impact(cluster, self._moves(cluster))
-
-    def plan_details(self, premise: Premise | None, cluster: Cluster) -> Details:  # noqa: ARG002
-        return Details(guests=self._moves(cluster))
-
-    def _moves(self, cluster: Cluster) -> tuple[GuestMove, ...]:
-        """Return the guests that HA would move because of the change."""
-        return estimate.predicted_moves(cluster, *self._models(cluster))
-
     def _models(self, cluster: Cluster) -> tuple[HaModel, HaModel]:
-        """Return the HA model before and after the change."""
         ha, premise = self._change(cluster)
         members = {guest.sid: _group_of(guest.after) for guest in premise.guests}
         return ha, with_group(cluster, ha, self.group, premise.after, members)
@@ -137,7 +118,7 @@ class _ManageGroup(Procedure[Premise]):
         guests = tuple(
             _group_change(sid, settings_of(resources[sid]), self.group if sid in wanted else "") for sid in changed
         )
-        return ha, Premise(resource_steps.ha_manager_node(cluster, ha), before, after, guests)
+        return ha, Premise(resource_steps.ha_manager_node(cluster), before, after, guests)
 
 
 def _group_of(settings: HaSettings | None) -> str:
@@ -166,10 +147,7 @@ class AddGroup(_WriteGroup):
     """Create an HA group."""
 
     name: ClassVar[str] = "ha.add-group"
-
-    @property
-    def summary(self) -> str:
-        return f"create HA group {self.group}"
+    verb: ClassVar[str] = "create"
 
     def new_settings(
         self, cluster: Cluster, ha: HaModel, before: RuleSettings | None, members: Collection[str]
@@ -187,15 +165,12 @@ class SetGroup(_WriteGroup):
     """Change an HA group or its members. Settings that are not requested stay unchanged."""
 
     name: ClassVar[str] = "ha.set-group"
-
-    @property
-    def summary(self) -> str:
-        return f"change HA group {self.group}"
+    verb: ClassVar[str] = "change"
 
     def new_settings(
         self, cluster: Cluster, ha: HaModel, before: RuleSettings | None, members: Collection[str]
     ) -> tuple[RuleSettings | None, Collection[str]]:
-        _require_group_exists(self.group, ha, before)
+        require_existing("group", self.group, configured_groups(ha))
         return requested_group(cluster, self.request, before), requested_members(cluster, ha, self.request, members)
 
 
@@ -204,24 +179,14 @@ class RemoveGroup(_ManageGroup):
     """Remove an HA group. Its members remain HA resources and may then run on any node."""
 
     name: ClassVar[str] = "ha.remove-group"
-
-    @property
-    def summary(self) -> str:
-        return f"remove HA group {self.group}"
+    verb: ClassVar[str] = "remove"
 
     def new_settings(
         self,
         cluster: Cluster,  # noqa: ARG002
         ha: HaModel,
-        before: RuleSettings | None,
+        before: RuleSettings | None,  # noqa: ARG002
         members: Collection[str],  # noqa: ARG002
     ) -> tuple[RuleSettings | None, Collection[str]]:
-        _require_group_exists(self.group, ha, before)
+        require_existing("group", self.group, configured_groups(ha))
         return None, ()
-
-
-def _require_group_exists(group: str, ha: HaModel, before: RuleSettings | None) -> None:
-    if before is None:
-        names = ", ".join(sorted(configured_groups(ha)))
-        hint = f"existing groups: {names}" if names else "the cluster has no HA groups"
-        raise UsageError(f"HA group {group} does not exist", hint=hint)

@@ -100,7 +100,7 @@ class _ManageGuests(Procedure[Premise]):
         raise NotImplementedError
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        ha, changes = self._changes(cluster)
+        ha, changes = cluster.ha, self._changes(cluster)
         places = pending_imports.ha_start_places(cluster, resource_steps.started_vmids(changes))
         yield from pending_imports.blocking_import_findings(cluster, places)
         for pending in changes:
@@ -115,9 +115,9 @@ class _ManageGuests(Procedure[Premise]):
             yield from guest_stop_findings(cluster, {guest.vmid for guest in shut_down})
 
     def premise(self, cluster: Cluster) -> Premise:
-        ha, changes = self._changes(cluster)
+        changes = self._changes(cluster)
         return Premise(
-            resource_steps.ha_manager_node(cluster, ha), changes, promises=tuple(self._promises(cluster, changes))
+            resource_steps.ha_manager_node(cluster), changes, promises=tuple(self._promises(cluster, changes))
         )
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
@@ -169,7 +169,7 @@ class _ManageGuests(Procedure[Premise]):
     def _selected_guests(self, cluster: Cluster) -> Sequence[Guest]:
         return match_guests(cluster, parse(self.guests)).guests
 
-    def _changes(self, cluster: Cluster) -> tuple[HaModel, tuple[ResourceChange, ...]]:
+    def _changes(self, cluster: Cluster) -> tuple[ResourceChange, ...]:
         ha = cluster.ha
         if not ha.resources.is_read:
             raise Refused("the HA resource configuration could not be read")
@@ -188,7 +188,7 @@ class _ManageGuests(Procedure[Premise]):
         ):
             hint = pvefleet_step("set it on the group", TaskCall("ha.set-group GROUP --failback no"))
             raise Refused("Proxmox VE 8 supports failback only for HA groups, not for single resources", hint=hint)
-        return ha, tuple(changes)
+        return tuple(changes)
 
 
 def _failback(settings: HaSettings | None) -> str:
@@ -238,8 +238,8 @@ class AddGuests(_ManageGuests):
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         yield from _ManageGuests.findings(self, cluster)
-        ha, changes = self._changes(cluster)
-        yield from _missing_replica_findings(cluster, ha, changes)
+        changes = self._changes(cluster)
+        yield from _missing_replica_findings(cluster, cluster.ha, changes)
         new = {change.sid for change in changes}
         added = (guest.vmid for guest in self._selected_guests(cluster) if sid_of(guest) in new)
         yield from unknown_sharing_findings(cluster.replication, added, SHARING_UNKNOWN)
@@ -300,7 +300,7 @@ class SetGuests(_ManageGuests):
         yield from _ManageGuests.findings(self, cluster)
         if self.state not in (STARTED, STOPPED):
             return
-        ha, changes = self._changes(cluster)
+        ha, changes = cluster.ha, self._changes(cluster)
         changing = {change.sid for change in changes}
         for guest in self._selected_guests(cluster):
             sid = sid_of(guest)
@@ -361,7 +361,7 @@ class RemoveGuests(_ManageGuests):
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         yield from _ManageGuests.findings(self, cluster)
-        ha, changes = self._changes(cluster)
+        ha, changes = cluster.ha, self._changes(cluster)
         changed = {rule_change.name: rule_change.after for rule_change in self._rules(cluster)}
         for rule, members in resource_steps.rules_listing(ha, (change.sid for change in changes)).items():
             names = ", ".join(members)
@@ -382,5 +382,6 @@ class RemoveGuests(_ManageGuests):
             yield Lane((*rule_changes, *lane.steps))
 
     def _rules(self, cluster: Cluster) -> tuple[RuleChange, ...]:
-        ha, changes = self._changes(cluster)
-        return rule_steps.rule_changes_for_removal(cluster, ha, [change.sid for change in changes])
+        return rule_steps.rule_changes_for_removal(
+            cluster, cluster.ha, [change.sid for change in self._changes(cluster)]
+        )

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import ClassVar
+from typing import ClassVar, TypeVar
 
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
@@ -39,6 +39,7 @@ from pvefleet.model.ha.rule_conflicts import abbreviate_names
 from pvefleet.model.ha.rules import resolve_rules
 from pvefleet.model.ha.state import HaModel
 
+_P = TypeVar("_P")
 _MAX_RULES = 4
 READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION, ROOM, TRANSFER_NETWORKS})
 
@@ -62,17 +63,41 @@ class Premise:
 
 
 @dataclass(frozen=True, slots=True)
-class _ManageRule(Procedure[Premise]):
-    """The base class of procedures that change one HA rule."""
+class ManagePlacement(Procedure[_P]):
+    """The base class of procedures that change one HA rule or group, and so may move guests."""
 
     reads: ClassVar[frozenset[Section]] = READS | {ZFS, BANDWIDTH_LIMITS}
-
-    rule: str
+    verb: ClassVar[str]
 
     @property
     def typed_comment(self) -> str:
         """The comment that the operator has asked for."""
         return ""
+
+    def impact(self, premise: _P, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
+        return impact.move_impact(cluster, self._moves(cluster))
+
+    def plan_details(self, premise: _P | None, cluster: Cluster) -> Details:  # noqa: ARG002
+        return Details(guests=self._moves(cluster))
+
+    def _moves(self, cluster: Cluster) -> tuple[GuestMove, ...]:
+        """Return the guests that HA would move because of the change."""
+        return estimate.predicted_moves(cluster, *self._models(cluster))
+
+    def _models(self, cluster: Cluster) -> tuple[HaModel, HaModel]:
+        """Return the HA model before and after the change."""
+        raise NotImplementedError
+
+
+@dataclass(frozen=True, slots=True)
+class _ManageRule(ManagePlacement[Premise]):
+    """The base class of procedures that change one HA rule."""
+
+    rule: str
+
+    @property
+    def summary(self) -> str:
+        return f"{self.verb} HA rule {self.rule}"
 
     def new_settings(self, cluster: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
         """Return the rule's new settings, or None to remove it. Raise if the change is invalid."""
@@ -93,7 +118,7 @@ class _ManageRule(Procedure[Premise]):
         ha, before, after = self._change(cluster)
         unmanaged = tuple(sid for sid in (before.guests if before else ()) if sid not in ha.resources.value)
         return Premise(
-            ha_manager_node(cluster, ha),
+            ha_manager_node(cluster),
             before,
             after,
             unmanaged,
@@ -113,16 +138,9 @@ class _ManageRule(Procedure[Premise]):
             )
             yield Lane((step, *guest_state.verification_step(premise.promises)))
 
-    def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
-        return impact.move_impact(cluster, self._moves(cluster))
-
-    def plan_details(self, premise: Premise | None, cluster: Cluster) -> Details:  # noqa: ARG002
-        return Details(guests=self._moves(cluster))
-
-    def _moves(self, cluster: Cluster) -> tuple[GuestMove, ...]:
-        """Return the guests that HA would move because of the change."""
+    def _models(self, cluster: Cluster) -> tuple[HaModel, HaModel]:
         ha, _, after = self._change(cluster)
-        return estimate.predicted_moves(cluster, ha, with_rules(cluster, ha, {self.rule: after}))
+        return ha, with_rules(cluster, ha, {self.rule: after})
 
     def _change(self, cluster: Cluster) -> tuple[HaModel, RuleSettings | None, RuleSettings | None]:
         ha = cluster.ha
@@ -189,10 +207,7 @@ class AddRule(_WriteRule):
     """Create an HA rule."""
 
     name: ClassVar[str] = "ha.add-rule"
-
-    @property
-    def summary(self) -> str:
-        return f"create HA rule {self.rule}"
+    verb: ClassVar[str] = "create"
 
     def new_settings(self, cluster: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
         """Return the new rule. If a rule of this name exists, it must have the same settings."""
@@ -208,13 +223,11 @@ class SetRule(_WriteRule):
     """Change an HA rule. Settings that are not requested stay unchanged."""
 
     name: ClassVar[str] = "ha.set-rule"
-
-    @property
-    def summary(self) -> str:
-        return f"change HA rule {self.rule}"
+    verb: ClassVar[str] = "change"
 
     def new_settings(self, cluster: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
-        return requested_rule(cluster, ha, self.rule, self.request, _require_rule_exists(ha, self.rule, before))
+        require_existing("rule", self.rule, configured_rules(ha))
+        return requested_rule(cluster, ha, self.rule, self.request, before)
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,19 +235,15 @@ class RemoveRule(_ManageRule):
     """Remove an HA rule. Its guests remain HA resources."""
 
     name: ClassVar[str] = "ha.remove-rule"
-
-    @property
-    def summary(self) -> str:
-        return f"remove HA rule {self.rule}"
+    verb: ClassVar[str] = "remove"
 
     def new_settings(self, cluster: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:  # noqa: ARG002
-        _require_rule_exists(ha, self.rule, before)
+        require_existing("rule", self.rule, configured_rules(ha))
         return None
 
 
-def _require_rule_exists(ha: HaModel, rule: str, before: RuleSettings | None) -> RuleSettings:
-    if before is None:
-        names = ", ".join(sorted(configured_rules(ha)))
-        hint = f"existing rules: {names}" if names else "the cluster has no HA rules"
-        raise UsageError(f"HA rule {rule} does not exist", hint=hint)
-    return before
+def require_existing(kind: str, name: str, configured: Mapping[str, RuleSettings]) -> None:
+    """Raise a UsageError that lists the existing rules or groups if *name* is not among them."""
+    if name not in configured:
+        hint = f"existing {kind}s: {', '.join(sorted(configured))}" if configured else f"the cluster has no HA {kind}s"
+        raise UsageError(f"HA {kind} {name} does not exist", hint=hint)

@@ -141,7 +141,7 @@ class RecoverGuest(Procedure[Premise]):
                 f"{self.way} is not a recovery option for {resource.label} in state {resource.state}", hint=hint
             )
         return Premise(
-            through=ha_manager_node(cluster, resource.ha),
+            through=ha_manager_node(cluster),
             sid=resource.sid,
             shown=resource.label,
             vmid=resource.guest.vmid,

@@ -81,7 +81,7 @@ class StuckResource:
 
 
 def diagnose_resource(cluster: Cluster, selector: str) -> StuckResource:
-    """Return the HA state of the single guest that the selector *selector* matches. Requires :data:`READS`."""
+    """Return the HA state of the single guest that the selector *selector* matches."""
     ha = cluster.ha
     guests = match_guests(cluster, parse(selector)).guests
     if not ha.resources.is_read or ha.manager is None or not guests:

@@ -72,13 +72,8 @@ def _options_set(resource: HaResource) -> tuple[tuple[str, str], ...]:
 
 
 def requested_state(cluster: Cluster, *, sid: str) -> str:
-    """Return the requested state of a guest, such as ``started``; empty if the guest is not an HA resource.
-
-    Raise ValueError if the HA resource configuration could not be read.
-    """
-    resources = cluster.ha.resources.or_none
-    if resources is None:
-        raise ValueError("the HA resource configuration could not be read")
+    """Return the requested state of a guest, such as ``started``; empty if the guest is not an HA resource."""
+    resources = cluster.ha.resources.value
     return (resources[sid].state or "started") if sid in resources else ""
 
 
@@ -90,21 +85,13 @@ def has_requested_state(
     With *is_premise*, the plan has seen that state, so only an operator can have changed it to any but ``ignored``.
     """
     verdict = _has_one_of(cluster, sid, (state, or_state or state))
-    if verdict.met or not is_premise or not cluster.ha.resources.is_read:
+    if verdict.met or not is_premise:
         return verdict
     return verdict if requested_state(cluster, sid=sid) == IGNORED else blocked(verdict.why)
 
 
-def is_ignored_or_removed(cluster: Cluster, *, sid: str) -> Verdict:
-    """Check that the guest is set to ``ignored`` or is no longer an HA resource."""
-    return _has_one_of(cluster, sid, ("", IGNORED))
-
-
 def _has_one_of(cluster: Cluster, sid: str, states: Collection[str]) -> Verdict:
-    try:
-        current = requested_state(cluster, sid=sid)
-    except ValueError as error:
-        return unmet(str(error))
+    current = requested_state(cluster, sid=sid)
     if current in states:
         return MET
     return unmet(f"the requested HA state of {sid} is {current}" if current else f"{sid} is not an HA resource")
@@ -270,7 +257,7 @@ def with_resource_ignored(
         gate=(writable, has_original_state),
         act=(ignore_command(through, (sid,), errored_resources),),
         targets=resource_targets((sid,)),
-        done=(partial(is_ignored_or_removed, sid=sid) if errored_resources else is_ignored,),
+        done=(partial(_has_one_of, sid=sid, states=("", IGNORED)) if errored_resources else is_ignored,),
         settled=(partial(is_released_by_crm, sid=sid),),
         timeout=_STEP_TIMEOUT,
         revert=Revert.in_lane(restore_step),

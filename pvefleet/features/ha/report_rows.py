@@ -123,17 +123,7 @@ def _moving_seconds(cluster: Cluster) -> dict[tuple[str, int], float]:
 def node_rows(view: HaModel) -> tuple[HaNodeRow, ...]:
     """Return one row per node."""
     totals: Counter[str] = Counter(service.node for service in view.services.values())
-    active = _active_services(view)
-    return tuple(_node_row(view, lrm, totals[lrm.name], active[lrm.name]) for lrm in view.lrms)
-
-
-def _active_services(view: HaModel) -> Counter[str]:
-    """Count the active resources on each node, including those that are moving to it."""
-    counts: Counter[str] = Counter()
-    for service in view.services.values():
-        if service.state not in _INACTIVE_STATES:
-            counts.update({node for node in (service.node, service.target) if node})
-    return counts
+    return tuple(_node_row(view, lrm, totals[lrm.name], len(active_resources_on(view, lrm.name))) for lrm in view.lrms)
 
 
 def _node_row(view: HaModel, lrm: HaNode, services: int, active: int) -> HaNodeRow:

@@ -128,7 +128,7 @@ def is_ha_not_disarmed(cluster: Cluster) -> Verdict:
     return unmet(f"HA is {view.manager.disarm.state}") if view.manager and view.manager.disarm else MET
 
 
-def ha_manager_node(cluster: Cluster, view: HaModel) -> str:
+def ha_manager_node(cluster: Cluster) -> str:
     """Return the node on which to run ``ha-manager``, or an empty string if no node can write to /etc/pve.
 
     The node has the newest release, because an older one drops unknown options from the files that it writes.
@@ -139,7 +139,7 @@ def ha_manager_node(cluster: Cluster, view: HaModel) -> str:
         if cluster_health.is_pmxcfs_writable(cluster, node=node.name).met
     }
     newest = prefer_writable(cluster, [name for name, release in releases.items() if release == max(releases.values())])
-    master = view.manager.master_node if view.manager else None
+    master = cluster.ha.manager.master_node if cluster.ha.manager else None
     return master if master in newest else next(iter(newest), "")
 
 

@@ -1,14 +1,5 @@
 """Ceph during a planned node outage: set ``noout`` first, check before each node, and unset ``noout`` last.
 
-Usage in a procedure::
-
-    yield from ceph_steps.findings(facts, nodes)         # in findings
-    Premise(…, ceph=ceph_steps.before(facts, nodes))     # a field ``ceph: CephBefore | None = None``
-    ceph_steps.around(steps, premise.ceph, by=…)         # in lanes; or noout_step and release_step by themselves
-    gate=(…, *ceph_steps.may_go(node))                 # of the step that takes a node down
-    settled=(…, *ceph_steps.back(premise.ceph))         # of the step that awaits its return
-    yield from ceph_steps.recovery(premise.ceph, node, boots)                  # before the next node's turn
-
 The owner of ``noout`` is recorded in Ceph itself. A flag that someone else has set, at any time, is never unset.
 """
 
@@ -33,7 +24,7 @@ from pvefleet.model.verdict import MET, Check, Verdict
 RECOVERY_READS = frozenset({CEPH, RUNS})
 """The sections that these steps read, as do the checks that wait for Ceph to be healthy again."""
 READS = RECOVERY_READS | {CEPH_STOP}
-"""The sections that the findings and the checks of :func:`node_stop_gates` read."""
+"""The sections that the findings and :func:`ceph_can_spare` read."""
 
 _BLOCKING_FLAGS = ("noup", "norecover")
 """With one of these flags, the OSDs of a rebooted node never catch up."""
@@ -205,16 +196,7 @@ def leftover_noout_nodes(cluster: Cluster) -> tuple[str, ...]:
     return ceph_health.monitor_nodes(cluster)[:2] if any(ceph_health.noout_findings(cluster)) else ()
 
 
-def node_stop_gates(node: str, *, accepted: Collection[str] = ()) -> tuple[Check, ...]:
-    """Return the gates for taking *node* down: Ceph reports that this is safe, or the node runs no Ceph service.
-
-    Args:
-        accepted: the accepted risks, each as ``CODE:SUBJECT``. A missing answer from Ceph can be one of them.
-    """
-    return (partial(ceph_can_spare, node=node, accepted=frozenset(accepted)),)
-
-
-def ceph_can_spare(cluster: Cluster, *, node: str, accepted: frozenset[str]) -> Verdict:
+def ceph_can_spare(cluster: Cluster, *, node: str, accepted: Collection[str]) -> Verdict:
     """Check that Ceph reports that it can spare *node*. A missing answer can be accepted, but a refusal cannot."""
     check = ceph_health.is_stop_not_refused if _accepted(cluster, node, accepted) else ceph_health.is_ok_to_stop
     return check(cluster, node=node)
@@ -259,15 +241,15 @@ def ceph_has_recovered(cluster: Cluster, *, following: tuple[str, str] | None) -
     return ceph_health.all_pgs_clean(cluster)
 
 
-def _noout_set_if_needed(cluster: Cluster, *, node: str, accepted: frozenset[str]) -> Verdict:
+def _noout_set_if_needed(cluster: Cluster, *, node: str, accepted: Collection[str]) -> Verdict:
     """Check that ``noout`` is set if *node* is known to need it.
 
-    :func:`node_stop_gates` decides whether it may go down.
+    :func:`ceph_can_spare` decides whether it may go down.
     """
     needed = ceph_health.runs_ceph_daemons(cluster, node) and not _accepted(cluster, node, accepted)
     return ceph_health.is_noout_set(cluster) if needed else MET
 
 
-def _accepted(cluster: Cluster, node: str, accepted: frozenset[str]) -> bool:
+def _accepted(cluster: Cluster, node: str, accepted: Collection[str]) -> bool:
     """Return whether Ceph gives no answer about *node* and the operator has accepted that."""
     return f"{CEPH_STATUS_UNKNOWN}:{node}" in accepted and not ceph_health.has_ok_to_stop_answer(cluster, node=node).met

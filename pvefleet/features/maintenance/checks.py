@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from parsers.manager_status import ServiceStatus
+from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.guests.tasks import GuestTask
 from pvefleet.features.corosync.restart_corosync import is_two_node_without_qdevice
@@ -94,9 +95,8 @@ def ha_guests_have_left(cluster: Cluster, *, node: str) -> Verdict:
     if stuck := _without_target(cluster, view, node, active):
         return blocked(f"HA has no node to which it may migrate {stuck} from {node}")
     if active:
-        more = f" and {len(active) - _MAX_NAMED} more" if len(active) > _MAX_NAMED else ""
-        remaining = ", ".join(_progress(cluster, view, service) for service in active[:_MAX_NAMED])
-        return unmet(f"HA resources still on {node}: {remaining}{more}")
+        remaining = listed([_progress(cluster, view, service) for service in active], _MAX_NAMED)
+        return unmet(f"HA resources still on {node}: {remaining}")
     row = next((candidate for candidate in node_rows(view) if candidate.name == node), None)
     if row is None or row.maintenance is not Maintenance.DRAINED:
         return unmet(f"the LRM on {node} is unresponsive or has not released the watchdog")

@@ -39,16 +39,33 @@ from pvefleet.model.verdict import Check
 
 
 @dataclass(frozen=True, slots=True)
-class Drain(Procedure[DrainPlan]):
+class EmptyNode(Procedure[DrainPlan]):
+    """The base of the procedures that move all guests off one node."""
+
+    node: str
+    stop_rest: bool = False
+    eject: bool = False
+
+    @property
+    def drain_options(self) -> DrainOptions:
+        """The operator's drain options."""
+        return DrainOptions(self.stop_rest, self.eject)
+
+    def plan_details(self, premise: DrainPlan | None, cluster: Cluster) -> Details:  # noqa: ARG002
+        return Details(guests=plan_rows(cluster, (self.node,), self.drain_options))
+
+    def premise(self, cluster: Cluster) -> DrainPlan:
+        return plan_drain(cluster, self.node, guest_verdicts(cluster, self.node, self.drain_options))
+
+
+@dataclass(frozen=True, slots=True)
+class Drain(EmptyNode):
     """Drain a node and leave it in maintenance mode. The options are those of :class:`DrainOptions`."""
 
     name: ClassVar[str] = "node.drain"
     traits = Traits(depends_on=("quorum", "version", "guest_processes"), stops_all=False, step_guard=with_provider_gate)
     reads: ClassVar[frozenset[Section]] = PLAN_READS
 
-    node: str
-    stop_rest: bool = False
-    eject: bool = False
     suspend_rules: bool = False
 
     @property
@@ -57,17 +74,10 @@ class Drain(Procedure[DrainPlan]):
 
     @property
     def drain_options(self) -> DrainOptions:
-        """The operator's drain options."""
         return DrainOptions(self.stop_rest, self.eject, suspend_rules=self.suspend_rules)
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         yield from drain_findings(cluster, self.node, self.drain_options)
-
-    def plan_details(self, premise: DrainPlan | None, cluster: Cluster) -> Details:  # noqa: ARG002
-        return Details(guests=plan_rows(cluster, (self.node,), self.drain_options))
-
-    def premise(self, cluster: Cluster) -> DrainPlan:
-        return plan_drain(cluster, self.node, guest_verdicts(cluster, self.node, self.drain_options))
 
     def lanes(self, premise: DrainPlan) -> Iterator[Lane]:
         yield from node_steps.then_verify(

@@ -87,7 +87,7 @@ def plan_drain(cluster: Cluster, node: str, verdicts: GuestVerdicts) -> DrainPla
     """Return the plan for draining *node*, based on the verdicts on its guests."""
     if not (member := has_quorum(cluster, node=node)).met:
         raise Refused(member.why, hint=suggest(TaskCall("cluster.status")))
-    through = resource_steps.ha_manager_node(cluster, cluster.ha)
+    through = resource_steps.ha_manager_node(cluster)
     if not through:
         raise Refused("cannot send commands to HA: pmxcfs (/etc/pve) is not writable on any node")
     stopped = {guest.vmid for guest, _ in verdicts.stops}

@@ -132,7 +132,6 @@ def guest_verdicts(
     """Return what happens to each guest of *node*.
 
     Args:
-        cluster: must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS and ROOM.
         relocated: the nodes on which running HA guests will be by then, by guest ID.
     """
     return _verdicts(cluster, node, options, tuple((relocated or {}).items()))

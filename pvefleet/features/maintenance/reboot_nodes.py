@@ -305,7 +305,7 @@ class Reboot(Procedure[Premise]):
                 partial(checks.ha_guests_have_left, node=node),
                 partial(guest_state.guests_as_promised, promises=turn.emptied.promises, open_run=True),
                 _is_empty(turn, premise),
-                *ceph_steps.node_stop_gates(node, accepted=self.accepted),
+                partial(ceph_steps.ceph_can_spare, node=node, accepted=self.accepted),
                 partial(boot_gate.has_no_known_boot_failure, node=node, accepted=self.accepted),
             ),
             gate_timeout=turn.emptied.within,

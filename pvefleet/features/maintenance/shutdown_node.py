@@ -13,8 +13,7 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import expected_findings
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.engine.reports.runs import Details
+from pvefleet.engine.procedure import Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.transfer_watch import migrations_from
@@ -22,16 +21,13 @@ from pvefleet.facts.section import Section
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.maintenance import ceph_steps, checks, node_outage, node_steps, stop_steps, unplanned_guests
+from pvefleet.features.maintenance.drain_node import EmptyNode
 from pvefleet.features.maintenance.drain_plan import (
     PLAN_READS,
     DrainPlan,
     drain_impact,
-    plan_drain,
-    plan_rows,
     stalled_guests,
 )
-from pvefleet.features.maintenance.guest_verdicts import guest_verdicts
-from pvefleet.features.maintenance.options import DrainOptions
 from pvefleet.model import cluster_health
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
@@ -41,7 +37,7 @@ _POWER_OFF_TIMEOUT = 600.0
 
 
 @dataclass(frozen=True, slots=True)
-class Shutdown(Procedure[DrainPlan]):
+class Shutdown(EmptyNode):
     """Drain a node and power it off. The options are those of :class:`.maintenance.reboot_nodes.Reboot`."""
 
     name: ClassVar[str] = "node.shutdown"
@@ -53,20 +49,12 @@ class Shutdown(Procedure[DrainPlan]):
     )
     reads: ClassVar[frozenset[Section]] = PLAN_READS | ceph_steps.READS
 
-    node: str
-    stop_rest: bool = False
-    eject: bool = False
     here: str = ""
     accepted: tuple[str, ...] = ()
 
     @property
     def summary(self) -> str:
         return f"drain and power off {self.node}"
-
-    @property
-    def drain_options(self) -> DrainOptions:
-        """The operator's drain options."""
-        return DrainOptions(self.stop_rest, self.eject)
 
     @property
     def special_hosts(self) -> SpecialHosts:
@@ -85,12 +73,6 @@ class Shutdown(Procedure[DrainPlan]):
         yield from node_outage.findings(
             cluster, (self.node,), self.drain_options, here=self.here, command=(self.name, self.node)
         )
-
-    def plan_details(self, premise: DrainPlan | None, cluster: Cluster) -> Details:  # noqa: ARG002
-        return Details(guests=plan_rows(cluster, (self.node,), self.drain_options))
-
-    def premise(self, cluster: Cluster) -> DrainPlan:
-        return plan_drain(cluster, self.node, guest_verdicts(cluster, self.node, self.drain_options))
 
     def lanes(self, premise: DrainPlan) -> Iterator[Lane]:
         """Yield one lane, which powers the node off once all guests have left."""
@@ -124,7 +106,7 @@ class Shutdown(Procedure[DrainPlan]):
                 partial(checks.ha_guests_have_left, node=self.node),
                 partial(guest_state.guests_as_promised, promises=premise.promises, open_run=True),
                 partial(unplanned_guests.nothing_runs, node=self.node, targets=(premise.pve_names,)),
-                *ceph_steps.node_stop_gates(self.node, accepted=self.accepted),
+                partial(ceph_steps.ceph_can_spare, node=self.node, accepted=self.accepted),
             ),
             gate_timeout=premise.within,
             gate_transfers=migrations_from(self.node),

@@ -22,7 +22,8 @@ from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.guests.steps.pending_imports import no_import_where_ha_starts
 from pvefleet.features.ha import crm_commands, resource_steps
-from pvefleet.features.ha.resource_steps import IGNORED, STARTED, STOPPED, ResourceChange, settings_of
+from pvefleet.features.ha.release_guests import requested_state
+from pvefleet.features.ha.resource_steps import IGNORED, STARTED, STOPPED, ResourceChange
 from pvefleet.features.maintenance.checks import passes_or_guest_left
 from pvefleet.features.maintenance.drain_plan import DrainPlan
 from pvefleet.features.maintenance.guest_verdicts import StoppedGuest
@@ -128,9 +129,7 @@ def start_step(guest: StoppedGuest, node: str, through: str) -> ActionStep:
 
 def _runs_only_on_its_owner(cluster: Cluster, *, guest: StoppedGuest) -> Verdict:
     """Check that no other node runs an HA guest. HA starts it on its owner, which may have changed since the drain."""
-    owners = unanimous_owners(cluster).or_none
-    if owners is None:
-        return gates.OWNERS_DISAGREE
+    owners = unanimous_owners(cluster).value
     if guest.vmid not in owners:
         return unmet(f"guest {guest.vmid} was not found in the guest list")
     start = start_stop.plain_start(PlacedGuest(guest.vmid, guest.type, owners[guest.vmid]))
@@ -160,29 +159,23 @@ def undrain_advice(text: str, node: str, outcome: Outcome[Any]) -> Fix:
 
 def is_ignored_by_ha(cluster: Cluster, *, sid: str) -> Verdict:
     """Check that ``qm`` and ``pct`` act on the guest themselves, and that the CRM has dropped the resource."""
-    state = _requested_state(cluster, sid)
+    state = requested_state(cluster, sid=sid)
     if state != IGNORED:
         return unmet(f"the requested HA state of {sid} is {state or 'unknown'}, so HA would handle the shutdown")
     return resource_steps.has_reached_state(cluster, sid=sid, state=IGNORED)
 
 
 def _is_not_ignored(cluster: Cluster, *, sid: str) -> Verdict:
-    state = _requested_state(cluster, sid)
-    return unmet(f"the requested HA state of {sid} is {state or 'unknown'}") if state in (None, IGNORED) else MET
+    state = requested_state(cluster, sid=sid)
+    return unmet(f"the requested HA state of {sid} is {state or 'unknown'}") if state in ("", IGNORED) else MET
 
 
 def _holds_or_stopped(cluster: Cluster, *, checks: tuple[Check, ...], sid: str, node: str, vmid: int) -> Verdict:
     """Check an early step of the shutdown. It is obsolete once the resource is ``stopped`` or has left the node."""
-    state = _requested_state(cluster, sid)
+    state = requested_state(cluster, sid=sid)
     if state == IGNORED:
         return first_unmet(checks, cluster)
     return MET if state == STOPPED else passes_or_guest_left(cluster, checks=checks, node=node, vmid=vmid)
-
-
-def _requested_state(cluster: Cluster, sid: str) -> str | None:
-    """Return the requested state of an HA resource; None if it was not read or is no longer configured."""
-    resource = cluster.ha.resources.value.get(sid)
-    return settings_of(resource).state if resource else None
 
 
 def _sid(guest: StoppedGuest) -> str:

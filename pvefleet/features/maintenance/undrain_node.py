@@ -167,7 +167,7 @@ class Undrain(Procedure[UndrainPlan]):
         pve_names = cluster.names.cluster_names
         return UndrainPlan(
             node=self.node,
-            through=resource_steps.ha_manager_node(cluster, view),
+            through=resource_steps.ha_manager_node(cluster),
             rests=not checks.in_service(cluster, node=self.node).met,
             going=tuple(migration.vmid for migration in going),
             starts=starts,

@@ -29,9 +29,7 @@ def nothing_runs(cluster: Cluster, *, node: str, targets: Sequence[Collection[st
         targets: groups of nodes to which the advice may migrate a guest, the best group first. Without a target, the
             advice is to shut the guest down.
     """
-    processes, busy = cluster.node(node).guest_processes.or_none, cluster.node(node).busy_with.or_none
-    if processes is None or busy is None:
-        return unmet(f"the running guests and tasks on {node} could not be read")
+    processes, busy = cluster.node(node).guest_processes.value, cluster.node(node).busy_with.value
     if staying := _staying_guests(cluster, node):
         advice = partial(_removal_fix, node=node, vmids=staying, targets=targets)
         return blocked(_describe(node, staying), Blocker(staying, advice))

@@ -19,7 +19,7 @@ from pvefleet.core.findings.reboots import (
     UPGRADE_REMOVES_PACKAGES,
     UPGRADE_REMOVES_PROXMOX,
 )
-from pvefleet.core.formatting import count
+from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.core.versions import version_numbers
 from pvefleet.engine import detached, expected_findings
@@ -117,7 +117,9 @@ def findings(cluster: Cluster, nodes: tuple[str, ...]) -> Iterator[Finding]:
             yield UPGRADE_IS_MAJOR.finding(node.name, _other_release(node.name, major))
         elif upgrade.removals:
             names = [package.name for package in upgrade.removals]
-            yield UPGRADE_REMOVES_PACKAGES.finding(node.name, f"an upgrade of {node.name} would remove {_named(names)}")
+            yield UPGRADE_REMOVES_PACKAGES.finding(
+                node.name, f"an upgrade of {node.name} would remove {listed(names, _MAX_NAMED)}"
+            )
 
 
 def upgrade_is_allowed(cluster: Cluster, *, node: str) -> Verdict:
@@ -350,7 +352,7 @@ def _other_release(node: str, change: PackageChange) -> str:
 
 
 def _partial_install_message(node: str, state: PackageState) -> str:
-    return f"packages are only partially installed on {node}: {_named(state.half_done)}"
+    return f"packages are only partially installed on {node}: {listed(state.half_done, _MAX_NAMED)}"
 
 
 def _repair_message(node: str, state: PackageState) -> str:
@@ -360,8 +362,3 @@ def _repair_message(node: str, state: PackageState) -> str:
 def _unknown(node: ClusterNode) -> str:
     problem = node.pending_upgrade.problem if node.pending_upgrade.was_polled else None
     return f"could not simulate the upgrade of {node.name}: {problem.message if problem else 'apt was not run'}"
-
-
-def _named(names: tuple[str, ...] | list[str]) -> str:
-    more = len(names) - _MAX_NAMED
-    return ", ".join(names[:_MAX_NAMED]) + (f" and {count(more, 'other')}" if more > 0 else "")

@@ -97,7 +97,6 @@ def snapshots_to_prune(
     parent of the guest's current state, which is the latest snapshot even if a clock was wrong.
 
     Args:
-        cluster: need REPLICATION, for the cluster's time zone, and ZFS.
         now: the time of the command by the workstation's clock. Ages are counted by the nodes' clocks.
         coming: the name of a snapshot of the series that is taken first and counts toward the rules, or empty.
     """

@@ -1,6 +1,6 @@
 """What Proxmox VE requires of a guest and its storages to take a snapshot, delete a snapshot, or roll back.
 
-The facts hold REPLICATION_CONFIG and QEMU_VERSIONS. A source that was not read is no obstacle; the plan reports it.
+A source that was not read is no obstacle; the plan reports it.
 """
 
 from __future__ import annotations
@@ -92,10 +92,7 @@ def rollback_obstacles(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) 
 
 
 def name_conflicts_on_disk(cluster: Cluster, guests: Iterable[Guest], name: str) -> Mapping[int, str]:
-    """Return the guests that have a snapshot *name* on a disk but not in their configuration, each with a message.
-
-    The facts need REPLICATION_CONFIG, ZFS and VOLUMES.
-    """
+    """Return the guests that have a snapshot *name* on a disk but not in their configuration, each with a message."""
     storages, found = cluster.storages.or_else({}), {}
     for guest in guests:
         pool = pools_by_node(cluster).get(guest.node)

@@ -54,7 +54,7 @@ class DeletionBlockers:
 
 
 def deletion_blockers(cluster: Cluster, guest: Guest, names: Iterable[str]) -> DeletionBlockers:
-    """Return what blocks the deletion of the snapshots *names*. The facts need REPLICATION, ZFS and ZFS_REFERENCES."""
+    """Return what blocks the deletion of the snapshots *names*."""
     cache, key = _blocker_cache(cluster), (guest.vmid, frozenset(names))
     if key not in cache:
         snapshots = [snapshot for snapshot in guest.conf.snapshots if snapshot.name in key[1]] if guest.conf else []

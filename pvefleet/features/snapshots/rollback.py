@@ -204,7 +204,7 @@ class RollbackGuest(Procedure[Premise]):
         yield from findings
         yield from guest_stop_findings(cluster, _interrupted(guest))
         yield from blocking_import_findings(cluster, ((guest.node, guest.vmid),))
-        if _requested_ha_state(cluster, guest) is None:
+        if not cluster.ha.resources.is_read:
             message = f"could not read whether guest {guest.vmid} is an HA resource"
             yield HA_RESOURCES_UNKNOWN.finding(str(guest.vmid), message)
         # Unread disks refuse the rollback, so the operator is not asked to accept them for the deletions.
@@ -220,7 +220,7 @@ class RollbackGuest(Procedure[Premise]):
         require_not_held(cluster, guest.vmid)
         newer = blocking_snapshots(cluster, guest, snapshot)
         # If the HA state is unknown, a finding refuses the rollback.
-        wanted = _requested_ha_state(cluster, guest) or ""
+        wanted = release_guests.requested_state(cluster, sid=sid_of(guest)) if cluster.ha.resources.is_read else ""
         jobs = [
             job_to_run(cluster, place) for place in jobs_of(cluster, guest) if not why_job_cannot_run(cluster, place)
         ]
@@ -350,14 +350,6 @@ def _promises(cluster: Cluster, after_rollback: GuestPromise, requested_state: s
     by_ha = replace(after_rollback, running=requested_state not in ("stopped", release_guests.DISABLED), node="")
     # An inactive HA may become active at any time, so only a state that it would not change can be promised.
     return (by_ha,) if crm_commands.crm_accepts_commands(cluster).met or by_ha.running == after_rollback.running else ()
-
-
-def _requested_ha_state(cluster: Cluster, guest: Guest) -> str | None:
-    """Return the guest's requested HA state: empty if it is not an HA resource, and None if that is unknown."""
-    try:
-        return release_guests.requested_state(cluster, sid=sid_of(guest))
-    except ValueError:
-        return None
 
 
 def is_free_to_roll_back(cluster: Cluster, *, node: str, vmid: int, task: str, repeats: bool) -> Verdict:

@@ -73,7 +73,7 @@ def require_snapshot(guest: Guest, name: str) -> GuestSnapshot:
 
 
 def blocking_snapshots(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -> BlockingSnapshots:
-    """Return the newer snapshots that block a rollback to *snapshot*. The facts need ZFS and REPLICATION."""
+    """Return the newer snapshots that block a rollback to *snapshot*."""
     pool, storages = pools_by_node(cluster).get(guest.node), cluster.storages.or_else({})
     snaptimes = {configured.name: configured.snaptime or 0 for configured in guest.conf.snapshots} if guest.conf else {}
     newer = dict.fromkeys(_newer_in_config(guest, snapshot, storages), 0)

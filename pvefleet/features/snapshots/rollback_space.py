@@ -1,4 +1,4 @@
-"""The free space that a rollback needs. The facts hold REPLICATION and VOLUMES."""
+"""The free space that a rollback needs."""
 
 from __future__ import annotations
 

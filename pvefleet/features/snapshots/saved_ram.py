@@ -64,7 +64,7 @@ def ram_replication_blockers(
 
 
 def memory_findings(cluster: Cluster, guests: Iterable[Guest]) -> Iterator[Finding]:
-    """Yield a finding for each replicated VM whose saved RAM could not be replicated. The facts need REPLICATION."""
+    """Yield a finding for each replicated VM whose saved RAM could not be replicated."""
     replication = cluster.replication
     on_zfs = next((storage.id for storage in replication.storages.value.values() if is_local_zfs(storage)), "")
     for vmid, reason in _ram_not_replicable(cluster, guests).items():

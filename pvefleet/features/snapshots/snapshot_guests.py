@@ -123,7 +123,6 @@ def time_spread_note(cluster: Cluster, vmids: Collection[int], *, name: str, wit
     """Return a note that states how much time lay between the snapshots *name* of these guests.
 
     Args:
-        cluster: must hold GUEST_CONFIGS, and also ZFS and REPLICATION_CONFIG if RAM was saved.
         with_ram: the VMs whose RAM was saved. Their configuration records when saving began. The disks are captured
             after it has ended, and only ZFS records that time.
     """

@@ -76,7 +76,7 @@ def volumes_missing_snapshot(cluster: Cluster, guest: Guest, snapshot: GuestSnap
 
 
 def missing_guest_orphans(cluster: Cluster, on: Sequence[str]) -> Iterator[Candidate]:
-    """Yield the snapshots of guests that do not exist. The facts need VOLUMES and REPLICATION."""
+    """Yield the snapshots of guests that do not exist."""
     storages, reported_by = cluster.storages.or_else({}), dict[str, str]()
     for node, by_vmid in _unreferenced(cluster).items():
         missing = (vmid for vmid in by_vmid if vmid not in cluster.guests_by_vmid and (not on or node in on))

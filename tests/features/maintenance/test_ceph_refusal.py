@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 
 from pvefleet.features.maintenance import ceph_steps
@@ -26,7 +28,7 @@ def test_accept_overrides_an_unanswered_ceph_ok_to_stop_query_but_not_a_refusal(
     world["pve01"].overrides["ceph-stop-monitors"] = ok_to_stop(monitors, "monitors") if monitors else (124, "", "")
     facts = world.facts(*ceph_steps.READS)
 
-    (gate,) = ceph_steps.node_stop_gates("pve01", accepted=["DRN-W-0004:pve01"])
+    gate = partial(ceph_steps.ceph_can_spare, node="pve01", accepted=["DRN-W-0004:pve01"])
 
     assert [finding.code for finding in ceph_steps.findings(facts, ["pve01"])] == findings
     assert gate(facts).met is passes_if_accepted
