@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import MISSING, dataclass, field, fields, replace
 from functools import cache
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
@@ -11,7 +11,7 @@ from pvefleet.core.errors import NodeError
 from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint, majority_fingerprint
 from pvefleet.facts.demand import ask
 from pvefleet.facts.observation import Composite, Problem, ProblemKind, Seen, Unread, describe_unread, observations_in
-from pvefleet.facts.section import ParsedSection, PollAnswers, Section, SectionNotRequested
+from pvefleet.facts.section import ParsedSection, PollAnswers, Section
 
 if TYPE_CHECKING:
     from parsers.corosync_cfgtool_n import Reachability
@@ -117,8 +117,6 @@ class NodeFacts(Composite):
     """The parsed value of each requested section, by section name. Empty if the node did not respond."""
     for_advice: Mapping[Section, Any] | None = field(default=None, hash=False, compare=False)
     """The values of the sections that were read only for advice; None if the poll was not made for a report."""
-    declared: frozenset[str] | None = None
-    """The names of the sections that the running checks declare; None outside ``cluster.check``."""
 
     @property
     def responded(self) -> bool:
@@ -136,17 +134,11 @@ class NodeFacts(Composite):
         return self.misnamed_as or self.pve_name
 
     def __getitem__(self, section: ParsedSection[T]) -> T:
-        """Return the value of *section*. Without that section, all of its observations are unread.
-
-        Raises:
-            SectionNotRequested: ``cluster.check`` is running, and none of its checks declares *section*.
-        """
+        """Return the value of *section*. Without that section, all of its observations are unread."""
         ask(section)
         for name in section.names:
             if name in self.values:
                 return cast("T", self.values[name])
-        if self.declared is not None and section not in self.sections and self.declared.isdisjoint(section.names):
-            raise SectionNotRequested(f"section {section.name} was read, but no check declares it")
         return cast("T", _unread(section, str(self.error or _NOT_REQUESTED)))
 
     def has(self, section: ParsedSection[Any]) -> bool:
@@ -173,7 +165,7 @@ class NodeFacts(Composite):
         if name in _PATH_ALIASES:
             section, attribute = _PATH_ALIASES[name]
             return getattr(self.values[section], attribute) if section in self.values else None
-        if hasattr(self, name):
+        if name in self.__dataclass_fields__:
             return getattr(self, name)
         return next((self.values[key] for key in _PATH_STARTS.get(name, (name,)) if key in self.values), None)
 
@@ -256,11 +248,6 @@ class ClusterFacts:
         """Return the message of *error* with the name of the node whose source is unread."""
         node = self.node_of(error.seen)
         return describe_unread(error.seen, node.name if node else "")
-
-    def declaring(self, sections: Iterable[Section]) -> Self:
-        """Return a copy in which ``node[SECTION]`` raises for a missing section that is not in *sections*."""
-        names = frozenset(section.name for section in sections)
-        return replace(self, nodes=tuple(replace(node, declared=names) for node in self.nodes))
 
     @property
     def fingerprint(self) -> ClusterFingerprint:

@@ -90,10 +90,6 @@ class PollAnswers(Answers):
         return cls(**values, sections=sections, alike=alike)
 
 
-class SectionNotRequested(LookupError):
-    """A check of ``cluster.check`` has read a section that no check declares. This is always a bug."""
-
-
 @cache
 def all_sections() -> Mapping[str, Section]:
     """Return every section by name, sorted by name. A feature declares its own sections in its package ``sources``.

@@ -16,29 +16,23 @@ from pvefleet.core.findings.replication import NOT_REPLICATED
 from pvefleet.core.objectives import NO_OBJECTIVES, GuestObjectives
 from pvefleet.core.subject import normalize_subject
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.advice_needs import NEEDS
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.guests.room import ROOM, STORAGE_STATES, STORAGES
+from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.host.health import HEALTH
-from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.quorum.preflight import PREFLIGHT
-from pvefleet.facts.runs.storage import RUN_STORAGE
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.ceph import CEPH
-from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.features.certificates.checks import certificate_findings
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 from pvefleet.features.guests.comparison.findings import unexplained_data_findings
 from pvefleet.features.guests.findings import guest_findings
 from pvefleet.features.guests.placement.transfer_fit import transfer_network_findings
 from pvefleet.features.guests.sources.backups import BACKUP_LIST
-from pvefleet.features.guests.sources.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.features.guests.sources.guest_volumes import GUEST_VOLUMES
 from pvefleet.features.guests.sources.rebuild import REBUILD
 from pvefleet.features.ha.best_practices import best_practice_findings
@@ -63,12 +57,6 @@ from pvefleet.model.nodes.health import unread_health_findings
 from pvefleet.model.nodes.overload import adjust_for_overload
 from pvefleet.model.nodes.releases import release_findings
 from pvefleet.model.unread_sources import source_timeout_findings
-
-_READ_ON_DEMAND = (
-    *(section for need in NEEDS for section in need.sections),
-    *(BANDWIDTH_LIMITS, GUEST_MARKS, NEIGHBORS, PLUGIN_SHARING, RUN_STORAGE, STORAGE_STATES, STORAGES),
-)
-"""The sections that add details to a finding if a follow-up poll or a plan has read them."""
 
 
 def all_checks(
@@ -142,8 +130,7 @@ def check_report(
         if waiver.expires >= today:
             valid.setdefault((waiver.code, normalize_subject(waiver.subject)), (position, waiver))
     checks = all_checks(rpo_seconds, objectives, lambda code, vmid: (code, str(vmid)) in valid)
-    declared = cluster.declaring((*checked_sections(), *_READ_ON_DEMAND))
-    found = [finding for check in checks for finding in check.run(declared)]
+    found = [finding for check in checks for finding in check.run(cluster)]
     # Several checks read the same source, and each reports its failure.
     found += source_findings(cluster)
     found = list(dict.fromkeys(adjust_for_overload(cluster, [*found, *source_timeout_findings(cluster, found)])))

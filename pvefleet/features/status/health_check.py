@@ -17,10 +17,9 @@ class HealthCheck:
     """One check. ``cluster.check`` requests the sections of all its checks.
 
     Attributes:
-        find: yields the findings. If it needs an unread source, that becomes a finding. It raises
-            SectionNotRequested if it reads a section that no check declares.
-        reads: the sections that *find* reads with ``node[SECTION]``.
-        optional: the sections that *find* uses if they are present, as with ``node.get(SECTION)``.
+        find: yields the findings. If it needs an unread source, that becomes a finding.
+        reads: the sections that *find* needs.
+        optional: the sections that *find* uses if they are present.
         area: the first three letters of its finding codes. ``--only AREA`` then keeps the failures of the sources in
             *reads*, so that the area is not reported as OK without them.
     """

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -14,10 +15,18 @@ from pvefleet.core.advice import native_step
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.kind import Kind
+from pvefleet.engine.demands import missing_from, reads_of
+from pvefleet.facts.advice_needs import NEEDS
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
+from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.guests.room import STORAGE_STATES, STORAGES
+from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection, SectionNotRequested
+from pvefleet.facts.runs.storage import RUN_STORAGE
+from pvefleet.facts.section import ParsedSection, Section
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.features.status import host_health_checks
 from pvefleet.features.status.check import all_checks, checked_sections
 from pvefleet.features.status.check_command import run_checks
@@ -79,11 +88,24 @@ def test_a_new_check_reports_its_finding_live_and_from_a_recording(
     assert findings(replay(tmp_path / "new")) == [(DEGRADED, "pve02")]
 
 
-def test_a_health_check_that_reads_an_undeclared_section_raises(monkeypatch: pytest.MonkeyPatch) -> None:
-    add(replace(CHECK, reads=()), monkeypatch)
+def undeclared_sections() -> set[Section]:
+    """Return what the checks ask for and no check declares, apart from the details that only other polls read."""
+    declared = checked_sections()
+    facts = cluster().facts(*declared)
+    asked = reads_of((partial(run, health_check) for health_check in all_checks()), facts)
+    on_demand = {BANDWIDTH_LIMITS, GUEST_MARKS, NEIGHBORS, PLUGIN_SHARING, RUN_STORAGE, STORAGE_STATES, STORAGES}
+    return set(missing_from(declared, asked)).difference(on_demand, *(need.sections for need in NEEDS))
 
-    with pytest.raises(SectionNotRequested, match="example"):
-        run_checks(fleet_of(cluster()))
+
+def run(health_check: HealthCheck, facts) -> list[Finding]:
+    return list(health_check.find(facts))
+
+
+def test_every_section_that_a_health_check_asks_for_is_declared(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert undeclared_sections() == set()
+
+    add(replace(CHECK, reads=()), monkeypatch)
+    assert undeclared_sections() == {POOLS}
 
 
 @pytest.mark.parametrize("exit_status", [1, 124])
