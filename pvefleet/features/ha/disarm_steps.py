@@ -196,7 +196,7 @@ def is_safe_to_arm(cluster: Cluster) -> Verdict:
 
 def no_resource_in_transition(cluster: Cluster) -> Verdict:
     """Check that no HA resource is migrating, being relocated, waiting for fencing or being recovered."""
-    services = cluster.ha.services.values()
+    services = cluster.ha.crm_status.value.services
     moving = next((service for service in services if service.state in _TRANSITION_STATES), None)
     return unmet(f"HA resource {moving.sid} is still in state {moving.state}") if moving else MET
 

@@ -124,8 +124,8 @@ def has_reached_state(cluster: Cluster, *, sid: str, state: str) -> Verdict:
 
 def is_ha_not_disarmed(cluster: Cluster) -> Verdict:
     """Check that HA is not disarmed. While it is, commands succeed but are lost or wait until HA is armed."""
-    view = cluster.ha
-    return unmet(f"HA is {view.manager.disarm.state}") if view.manager and view.manager.disarm else MET
+    disarm = cluster.ha.crm_status.value.disarm
+    return unmet(f"HA is {disarm.state}") if disarm else MET
 
 
 def ha_manager_node(cluster: Cluster) -> str:

@@ -296,8 +296,7 @@ class Undrain(Procedure[UndrainPlan]):
 
 def _has_left_maintenance(cluster: Cluster, *, node: str) -> Verdict:
     """Check that maintenance mode is no longer requested. It fails permanently, because no later step disables it."""
-    manager = cluster.ha.manager
-    requested = manager is not None and node in manager.maintenance_requested
+    requested = node in cluster.ha.crm_status.value.maintenance_requested
     return failed_permanently(f"{node} is still in maintenance mode") if requested else MET
 
 

@@ -205,7 +205,7 @@ def setup_has_not_failed(cluster: Cluster, *, through: str, task: str) -> Verdic
 
 def qnetd_is_unused(facts: Cluster) -> Verdict:
     """Check that the QNetd server has no clients and has issued no certificates to other clusters."""
-    qnetd_facts = facts.qnetd or _NO_FACTS
+    qnetd_facts = facts.qnetd_server or _NO_FACTS
     if qnetd_facts.server is None:
         return unmet(f"the client list of QNetd server {qnetd_facts.address} could not be read")
     others = _other_clusters(qnetd_facts.server, facts.cluster) or tuple(
@@ -236,7 +236,7 @@ def _other_clusters(server: QnetdServer, own: str) -> tuple[str, ...]:
 
 
 def _foreign_clients(facts: Cluster) -> tuple[str, ...]:
-    qnetd_facts, record = facts.qnetd or _NO_FACTS, cluster_conf(facts)
+    qnetd_facts, record = facts.qnetd_server or _NO_FACTS, cluster_conf(facts)
     if qnetd_facts.server is None or record is None:
         return ()
     running = {side.node for side in qnetd_facts.sides if side.runs}

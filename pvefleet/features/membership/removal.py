@@ -75,8 +75,8 @@ def has_no_guests(cluster: Cluster, *, node: str, pve_name: str) -> Verdict:
     owned = guests_on(reported_guests(cluster).value, cluster.names.in_inventory(pve_name))
     if owned:
         return unmet(f"{node} still owns guests: {', '.join(map(str, owned))}")
-    running = cluster.node(node).guest_processes.or_none
-    vmids = sorted(running.with_process) if running else []
+    responding = cluster.responding_node(node)
+    vmids = sorted(responding.guest_processes.value.with_process) if responding else []
     return unmet(f"guests are still running on {node}: {', '.join(map(str, vmids))}") if vmids else MET
 
 

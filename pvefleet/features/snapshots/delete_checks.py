@@ -169,11 +169,11 @@ def _last_usable(cluster: Cluster, guest: Guest, complete: Sequence[GuestSnapsho
 
 def snapshots_needing_force(cluster: Cluster, guest: Guest, names: Iterable[str]) -> Mapping[str, tuple[Kind, str]]:
     """Return those of the snapshots *names* that need a forced deletion, each with the finding kind and the reason."""
-    # Cached, because both the findings and the premise need this.
-    cache, wanted = _force_cache(cluster), tuple(names)
-    key = (guest.vmid, wanted)
-    if key in cache:
-        return cache[key]
+    return _force_reasons(cluster, guest, tuple(names))
+
+
+@cached_per_facts
+def _force_reasons(cluster: Cluster, guest: Guest, wanted: tuple[str, ...]) -> Mapping[str, tuple[Kind, str]]:
     by_name = {snapshot.name: snapshot for snapshot in guest.conf.snapshots} if guest.conf else {}
     selected = [by_name[name] for name in wanted if name in by_name]
     complete = snapshots_on_all_disks(cluster, guest, selected)
@@ -181,17 +181,7 @@ def snapshots_needing_force(cluster: Cluster, guest: Guest, names: Iterable[str]
     for snapshot in selected:
         if reason := _force_reason(cluster, guest, snapshot, complete):
             reasons[snapshot.name] = reason
-    cache[key] = reasons
     return reasons
-
-
-@cached_per_facts
-def _force_cache(_cluster: Cluster) -> dict[tuple[int, tuple[str, ...]], Mapping[str, tuple[Kind, str]]]:
-    """Return the cache of :func:`snapshots_needing_force` for these facts, keyed by VMID and names.
-
-    It is initially empty.
-    """
-    return {}
 
 
 def _force_reason(

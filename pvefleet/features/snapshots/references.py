@@ -55,20 +55,12 @@ class DeletionBlockers:
 
 def deletion_blockers(cluster: Cluster, guest: Guest, names: Iterable[str]) -> DeletionBlockers:
     """Return what blocks the deletion of the snapshots *names*."""
-    cache, key = _blocker_cache(cluster), (guest.vmid, frozenset(names))
-    if key not in cache:
-        snapshots = [snapshot for snapshot in guest.conf.snapshots if snapshot.name in key[1]] if guest.conf else []
-        cache[key] = _deletion_blockers(cluster, guest, snapshots)
-    return cache[key]
+    return _deletion_blockers(cluster, guest, frozenset(names))
 
 
 @cached_per_facts
-def _blocker_cache(_cluster: Cluster) -> dict[tuple[int, frozenset[str]], DeletionBlockers]:
-    """Return the initially empty cache that the findings and the premise share."""
-    return {}
-
-
-def _deletion_blockers(cluster: Cluster, guest: Guest, snapshots: Sequence[GuestSnapshot]) -> DeletionBlockers:
+def _deletion_blockers(cluster: Cluster, guest: Guest, names: frozenset[str]) -> DeletionBlockers:
+    snapshots = [snapshot for snapshot in guest.conf.snapshots if snapshot.name in names] if guest.conf else []
     storages = cluster.storages.or_none
     # A guest's snapshots mostly refer to the same few disks, so each distinct option is evaluated only once.
     merged = GuestConf("", tuple({option for snapshot in snapshots for option in snapshot.options}), (), ())

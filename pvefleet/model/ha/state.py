@@ -101,6 +101,11 @@ class HaModel:
     rule_changes_need_resources: bool = False
 
     @property
+    def crm_status(self) -> Seen[ManagerStatus]:
+        """The :attr:`manager` for a pre-check, which must not pass without it. It is empty if no CRM has run."""
+        return Seen.derived("the status of the CRM", self.manager)
+
+    @property
     def nodes(self) -> frozenset[str]:
         """The cluster's nodes: those in the manager status or, if it lists none, all known nodes."""
         return frozenset(self.node_states) or frozenset(lrm.name for lrm in self.lrms)

@@ -112,7 +112,7 @@ def qdevice_has_votes(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
     if configured_votes(facts) == sum(peer.votes for peer in membership(facts).peers):
         return MET
     for node in facts.nodes:
-        if node.name in names and node.cmap.or_none and node.cmap.value.int("quorum.device.votes") == 0:
+        if node.name in names and node.cmap.value.int("quorum.device.votes") == 0:
             return unmet(f"the votes of the QDevice are set to 0 on {node.name}")
     return MET
 
