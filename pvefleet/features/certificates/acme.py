@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
@@ -21,7 +20,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Secrets, Traits
 from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import Section
 from pvefleet.features.certificates import acme_checks as acme
 from pvefleet.features.certificates import checks, custom_certificate
 from pvefleet.features.certificates.sources.acme import ACME, AcmeFacts
@@ -86,8 +84,8 @@ class RegisterAcmeAccount(Procedure[AcmeNode]):
         eab: a file with the key ID and the key for external account binding, one per line; empty if not required.
     """
 
-    name: ClassVar[str] = "cluster.acme-register"
-    reads: ClassVar[frozenset[Section]] = frozenset({ACME})
+    name = "cluster.acme-register"
+    reads = frozenset({ACME})
     traits = Traits(members_only=True, status_task="cluster.acme-status", next_task="cluster.acme-status")
 
     account: str
@@ -142,8 +140,8 @@ class AddAcmePlugin(Procedure[AcmeNode]):
         delay: seconds to wait for a DNS record to propagate.
     """
 
-    name: ClassVar[str] = "cluster.acme-plugin"
-    reads: ClassVar[frozenset[Section]] = frozenset({ACME})
+    name = "cluster.acme-plugin"
+    reads = frozenset({ACME})
     traits = Traits(members_only=True, status_task="cluster.acme-status", next_task="cluster.acme-status")
 
     plugin: str
@@ -218,8 +216,8 @@ class OrderCertificate(Procedure[OrderPremise]):
         accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
 
-    name: ClassVar[str] = "cluster.acme-order"
-    reads: ClassVar[frozenset[Section]] = frozenset({ACME, CERTIFICATES, TASKS})
+    name = "cluster.acme-order"
+    reads = frozenset({ACME, CERTIFICATES, TASKS})
     traits = Traits(keeps_backup=True, status_task="cluster.acme-status", next_task="cluster.certs")
 
     node: str

@@ -9,14 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.engine import backup_on_node, expected_findings
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import NothingToDo, Procedure, Secrets, Traits
 from pvefleet.engine.steps import ActionStep, Revert
-from pvefleet.facts.section import Section
 from pvefleet.features.certificates import checks
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 from pvefleet.model import cluster_health
@@ -103,8 +101,8 @@ class SetCertificate(Procedure[CustomCertificatePremise]):
         key: the file on the workstation with the private key.
     """
 
-    name: ClassVar[str] = "cluster.cert-set"
-    reads: ClassVar[frozenset[Section]] = frozenset({CERTIFICATES})
+    name = "cluster.cert-set"
+    reads = frozenset({CERTIFICATES})
     traits = Traits(keeps_backup=True, status_task="cluster.certs", next_task="cluster.certs")
 
     node: str
@@ -141,8 +139,8 @@ class SetCertificate(Procedure[CustomCertificatePremise]):
 class DeleteCertificate(Procedure[CustomCertificatePremise]):
     """Remove a node's custom certificate, so that its pveproxy serves the node certificate again."""
 
-    name: ClassVar[str] = "cluster.cert-delete"
-    reads: ClassVar[frozenset[Section]] = frozenset({CERTIFICATES})
+    name = "cluster.cert-delete"
+    reads = frozenset({CERTIFICATES})
     traits = Traits(keeps_backup=True, status_task="cluster.certs", next_task="cluster.certs")
 
     node: str

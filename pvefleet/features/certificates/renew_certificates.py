@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, remark
 from pvefleet.core.errors import Refused
@@ -21,7 +20,6 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Remedy
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
-from pvefleet.facts.section import Section
 from pvefleet.features.certificates import checks
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES, NODE_CERTIFICATE
 from pvefleet.features.certificates.sources.key_pairs import CA_KEY
@@ -55,8 +53,8 @@ class RenewCertificates(Procedure[RenewalPremise]):
         authority: whether to create a new CA first.
     """
 
-    name: ClassVar[str] = "cluster.renew-certs"
-    reads: ClassVar[frozenset[Section]] = frozenset({CERTIFICATES})
+    name = "cluster.renew-certs"
+    reads = frozenset({CERTIFICATES})
     traits = Traits(keeps_backup=True, members_only=True, status_task="cluster.certs", next_task="cluster.certs")
 
     nodes: tuple[str, ...] = ()

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, manual_step, pvefleet_step, remark
 from pvefleet.core.errors import Refused
@@ -38,7 +37,6 @@ from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
-from pvefleet.facts.section import Section
 from pvefleet.features.cluster_power import autostart, cluster_checks, cluster_steps, provider_order, shutdown_marker
 from pvefleet.features.cluster_power.startup_order import ClusterGuest, shutdown_groups
 from pvefleet.features.guests.locks.kinds import unlock_advice
@@ -128,14 +126,14 @@ class ShutdownCluster(Procedure[Premise]):
         standbys: the clusters that may take over the guests. ``cluster.start`` must check them.
     """
 
-    name: ClassVar[str] = "cluster.shutdown"
+    name = "cluster.shutdown"
     traits = Traits(
         depends_on=("version", "guest_processes"),
         members_only=True,
         next_task="cluster.start",
         edits_cluster_files=False,
     )
-    reads: ClassVar[frozenset[Section]] = READS
+    reads = READS
 
     nodes: tuple[str, ...] = ()
     stop_rest: bool = False

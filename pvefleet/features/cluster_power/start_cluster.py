@@ -11,7 +11,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import groupby
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
@@ -29,7 +28,6 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, StartState
-from pvefleet.facts.section import Reads
 from pvefleet.features.cluster_power import autostart, cluster_checks, cluster_steps, provider_order, shutdown_marker
 from pvefleet.features.cluster_power.startup_order import ClusterGuest, provider_level, start_groups
 from pvefleet.features.cluster_power.wanted_guests import LeftOut, left_out_guests, wanted_guests
@@ -128,8 +126,8 @@ class StartCluster(Procedure[Premise]):
         standbys: the standbys that the shutdown knew. This host's hosts.toml may lack them.
     """
 
-    name: ClassVar[str] = "cluster.start"
-    reads: ClassVar[Reads] = READS | standby.READS | VOLUME_READS | {TRANSFER_NETWORKS}
+    name = "cluster.start"
+    reads = READS | standby.READS | VOLUME_READS | {TRANSFER_NETWORKS}
     traits = Traits(
         members_only=True, edits_cluster_files=False, per_guest_codes=start_checks.CODES, step_guard=with_standby_gate
     )

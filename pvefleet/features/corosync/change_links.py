@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import ClassVar
 
 from parsers.corosync_conf import CorosyncConf, read
 from parsers.errors import ParseError
@@ -23,7 +22,6 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.reports.runs import Details
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
-from pvefleet.facts.section import Section
 from pvefleet.features.corosync import change_checks, link_edit, link_findings, reconnect_checks
 from pvefleet.features.corosync import write_conf as writing
 from pvefleet.features.corosync.conf_edit import next_version, with_version
@@ -40,7 +38,7 @@ from pvefleet.model.quorum.totem import ConfEdit
 class _LinkChange(Procedure[writing.ConfChangePremise]):
     """Base class of the procedures that add, remove and change a link."""
 
-    reads: ClassVar[frozenset[Section]] = writing.READS
+    reads = writing.READS
     traits = Traits(keeps_backup=True, members_only=True, next_task="cluster.links")
 
     link: int
@@ -110,8 +108,8 @@ class AddLink(_LinkChange):
         usual: the addresses from hosts.toml, used for nodes not in ``addresses``. May include nodes not yet joined.
     """
 
-    name: ClassVar[str] = "cluster.add-link"
-    reads: ClassVar[frozenset[Section]] = writing.READS | reconnect_checks.READS | {MACHINE_STATES}
+    name = "cluster.add-link"
+    reads = writing.READS | reconnect_checks.READS | {MACHINE_STATES}
 
     addresses: Mapping[str, str]
     usual: Mapping[str, str] = field(default_factory=dict)
@@ -173,7 +171,7 @@ class AddLink(_LinkChange):
 class RemoveLink(_LinkChange):
     """Remove a corosync link."""
 
-    name: ClassVar[str] = "cluster.remove-link"
+    name = "cluster.remove-link"
 
     @property
     def summary(self) -> str:
@@ -198,7 +196,7 @@ class ChangeLink(_LinkChange):
         over_usual: the additional link's default addresses, as for :class:`AddLink`.
     """
 
-    name: ClassVar[str] = "cluster.change-link"
+    name = "cluster.change-link"
 
     addresses: Mapping[str, str]
     over: int | None = None

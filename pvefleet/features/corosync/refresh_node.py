@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
-from typing import ClassVar
 
 from parsers.corosync_conf import serialise
 from pvefleet.core.advice import Fix
@@ -29,7 +28,6 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START, ConfFile
-from pvefleet.facts.section import Section
 from pvefleet.features.corosync import change_checks
 from pvefleet.features.corosync.sources.fallback import FALLBACK
 from pvefleet.features.corosync.write_conf import digest
@@ -143,10 +141,8 @@ class RefreshPremise:
 class RefreshNode(Procedure[RefreshPremise]):
     """Copy the cluster's corosync.conf to a node and start corosync on it."""
 
-    name: ClassVar[str] = "cluster.refresh-node"
-    reads: ClassVar[frozenset[Section]] = frozenset(
-        {COROSYNC, COROSYNC_START, HEALTH, FALLBACK, REPLICATION, HA, GUESTS, MACHINE_STATES}
-    )
+    name = "cluster.refresh-node"
+    reads = frozenset({COROSYNC, COROSYNC_START, HEALTH, FALLBACK, REPLICATION, HA, GUESTS, MACHINE_STATES})
     traits = Traits(keeps_backup=True, members_only=True, next_task="cluster.status", edits_cluster_files=False)
 
     node: str

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -23,7 +22,6 @@ from pvefleet.engine.steps import ActionStep
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START
-from pvefleet.facts.section import Section
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.ha import disarm_steps
 from pvefleet.model import cluster_health
@@ -130,8 +128,8 @@ class RestartPremise:
 class RestartCorosync(Procedure[RestartPremise]):
     """Restart corosync on one node at a time, by default on all nodes. Stop at the first node that does not rejoin."""
 
-    name: ClassVar[str] = "cluster.restart-corosync"
-    reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, COROSYNC_START, HA})
+    name = "cluster.restart-corosync"
+    reads = frozenset({COROSYNC, COROSYNC_START, HA})
     traits = Traits(members_only=True, edits_cluster_files=False)
 
     nodes: tuple[str, ...] = ()

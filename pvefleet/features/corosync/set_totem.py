@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import ClassVar
 
 from parsers.corosync_conf import read
 from pvefleet.core.advice import NextStep, native_step, remark, suggest
@@ -21,7 +20,6 @@ from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.steps import ActionStep, Remedy
 from pvefleet.facts.host.health import HEALTH
-from pvefleet.facts.section import Section
 from pvefleet.features.corosync import change_checks
 from pvefleet.features.corosync import write_conf as writing
 from pvefleet.features.corosync.conf_edit import next_version
@@ -42,8 +40,8 @@ _TOKEN_KEYS = frozenset({"token", "token_coefficient"})
 class SetTotem(Procedure[writing.ConfChangePremise]):
     """Change the ``totem`` section of corosync.conf. Each setting is ``key=value``, or ``key=`` to remove the key."""
 
-    name: ClassVar[str] = "cluster.set-totem"
-    reads: ClassVar[frozenset[Section]] = writing.READS | {HEALTH}
+    name = "cluster.set-totem"
+    reads = writing.READS | {HEALTH}
     traits = Traits(keeps_backup=True, members_only=True)
 
     settings: tuple[str, ...]

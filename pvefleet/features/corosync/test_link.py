@@ -10,7 +10,6 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
@@ -24,7 +23,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.section import Section
 from pvefleet.features.corosync import change_checks
 from pvefleet.features.corosync.link_edit import link_numbers, link_port
 from pvefleet.features.corosync.sources.fallback import DROP_TABLE as _TABLE
@@ -111,8 +109,8 @@ class LinkTestPremise:
 class TestLink(Procedure[LinkTestPremise]):
     """Block one link on one node, verify that another link takes over, and unblock the link again."""
 
-    name: ClassVar[str] = "cluster.test-link"
-    reads: ClassVar[frozenset[Section]] = frozenset({HA, FALLBACK})
+    name = "cluster.test-link"
+    reads = frozenset({HA, FALLBACK})
     traits = Traits(members_only=True, edits_cluster_files=False)
 
     link: int

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
@@ -31,7 +30,6 @@ from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.mentions import MENTIONS
 from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import Section
 from pvefleet.features.failover import data_loss, from_backup
 from pvefleet.features.failover import findings as failover_findings
 from pvefleet.features.failover import jobs as failover_jobs
@@ -112,16 +110,14 @@ class Failover(Procedure[Premise]):
             the same node.
     """
 
-    name: ClassVar[str] = "guest.failover"
+    name = "guest.failover"
     traits = Traits(
         is_rescue=True,
         depends_on=("quorum", SafetyCritical("replication.jobs")),
         per_guest_codes=failover_findings.PER_GUEST_CODES,
         next_task="cluster.status",
     )
-    reads: ClassVar[frozenset[Section]] = (
-        REPLICA_READS | owed.READS | EVIDENCE_READS | {REPLICATION_CONFIG, ROOM, TASKS, MENTIONS, BLACK_BOX}
-    )
+    reads = REPLICA_READS | owed.READS | EVIDENCE_READS | {REPLICATION_CONFIG, ROOM, TASKS, MENTIONS, BLACK_BOX}
 
     wish: FailoverOptions
     off: tuple[tuple[str, str], ...] = ()

@@ -13,7 +13,6 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
@@ -33,7 +32,6 @@ from pvefleet.engine.targets import Target
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.section import Section
 from pvefleet.features.failover.logical_volumes import check_paths, new_paths
 from pvefleet.features.guests import rescue
 from pvefleet.features.guests.listing import selector_scope
@@ -357,9 +355,9 @@ class Premise:
 class Salvage(Procedure[Premise]):
     """Rename the volumes on a returned node that hold unreplicated data of the selected guests."""
 
-    name: ClassVar[str] = "guest.salvage"
+    name = "guest.salvage"
     traits = Traits(is_rescue=True, stops_all=False, status_task="guest.list")
-    reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, HA, BLACK_BOX, *OLD_VOLUME_READS, *REPLICA_READS})
+    reads = frozenset({GUESTS, HA, BLACK_BOX, *OLD_VOLUME_READS, *REPLICA_READS})
 
     node: str
     guests: str = "@all"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
-from typing import ClassVar
 
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
@@ -14,7 +13,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
 from pvefleet.engine.steps import Step
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
-from pvefleet.facts.section import Reads
 from pvefleet.features.guests import owed
 from pvefleet.features.guests.backup import hold
 from pvefleet.features.guests.listing import selector_scope
@@ -47,8 +45,8 @@ class Premise:
 class DiscardOwed(Procedure[Premise]):
     """Forget that guests should be running, and end their holds. The selector also matches deleted guests."""
 
-    name: ClassVar[str] = "guest.start --discard"
-    reads: ClassVar[Reads] = owed.READS | {LAST_SHUTDOWN}
+    name = "guest.start --discard"
+    reads = owed.READS | {LAST_SHUTDOWN}
     traits = Traits(members_only=True, next_task="cluster.status")
 
     guests: str

@@ -78,7 +78,7 @@ class ChangePower(Procedure[Premise]):
     """
 
     action: ClassVar[Action]
-    reads: ClassVar[Reads] = _READS | {MACHINE_STATES}
+    reads = _READS | {MACHINE_STATES}
     traits = Traits(
         stops_all=False,
         per_guest_codes=frozenset(kind.code for kind in (*kinds_in(guest_power), IMPORT_PENDING)),
@@ -209,9 +209,9 @@ class StartGuests(ChangePower):
         off: pairs of a node and the operator's reason for knowing that it is powered off.
     """
 
-    name: ClassVar[str] = "guest.start"
+    name = "guest.start"
     action: ClassVar[Action] = Action.START
-    reads: ClassVar[Reads] = ChangePower.reads | _START_READS | standby.READS | {OtherCluster()}
+    reads = ChangePower.reads | _START_READS | standby.READS | {OtherCluster()}
 
     off: tuple[tuple[str, str], ...] = ()
 
@@ -318,7 +318,7 @@ class _PowerOff(ChangePower):
 class ShutDownGuests(_PowerOff):
     """Shut guests down cleanly. An undo starts them again."""
 
-    name: ClassVar[str] = "guest.shutdown"
+    name = "guest.shutdown"
     action: ClassVar[Action] = Action.SHUTDOWN
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
@@ -333,7 +333,7 @@ class ShutDownGuests(_PowerOff):
 class StopGuests(_PowerOff):
     """Stop guests at once, and abort their shutdown tasks. An undo starts them again."""
 
-    name: ClassVar[str] = "guest.stop"
+    name = "guest.stop"
     action: ClassVar[Action] = Action.STOP
 
     def confirmation(self, premise: Premise | None) -> Confirmation:
@@ -345,18 +345,18 @@ class StopGuests(_PowerOff):
 class RebootGuests(ChangePower):
     """Reboot guests. The node starts each guest again even if the run is interrupted."""
 
-    name: ClassVar[str] = "guest.reboot"
+    name = "guest.reboot"
     action: ClassVar[Action] = Action.REBOOT
-    reads: ClassVar[Reads] = ChangePower.reads | _START_READS | {GUEST_INSTANCES}
+    reads = ChangePower.reads | _START_READS | {GUEST_INSTANCES}
 
 
 @dataclass(frozen=True, slots=True)
 class ResumeGuests(ChangePower):
     """Resume paused and hibernated VMs."""
 
-    name: ClassVar[str] = "guest.resume"
+    name = "guest.resume"
     action: ClassVar[Action] = Action.RESUME
-    reads: ClassVar[Reads] = ChangePower.reads | hold.READS
+    reads = ChangePower.reads | hold.READS
 
     def premise(self, cluster: Cluster) -> Premise:
         premise = ChangePower.premise(self, cluster)

@@ -32,7 +32,6 @@ from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE
-from pvefleet.facts.section import Section
 from pvefleet.features.guests.locks.kinds import HIBERNATED, LOCAL_LOCKS, TASK_LOCKS, UNFINISHED, possible_task_nodes
 from pvefleet.features.guests.locks.removal import unlock_command
 from pvefleet.features.guests.selection import select_single_guest
@@ -114,10 +113,10 @@ class RemoveLock(Procedure[Premise]):
         off: pairs of a node and how the operator knows that it is off.
     """
 
-    name: ClassVar[str] = "guest.unlock"
+    name = "guest.unlock"
     any_lock: ClassVar[bool] = True
     """Also remove locks of an unknown kind, which requires the task list of every node."""
-    reads: ClassVar[frozenset[Section]] = frozenset({HA, EVIDENCE, GUESTS, GUEST_CONFIGS, HELD_GUESTS, *READS})
+    reads = frozenset({HA, EVIDENCE, GUESTS, GUEST_CONFIGS, HELD_GUESTS, *READS})
     traits = Traits(status_task="guest.list")
 
     guest: str

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark
 from pvefleet.core.errors import Refused
@@ -22,7 +21,6 @@ from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import COROSYNC
 from pvefleet.facts.quorum.memberships import EVIDENCE
-from pvefleet.facts.section import Reads
 from pvefleet.features.guests import start_checks
 from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.steps import guest_state
@@ -71,8 +69,8 @@ class Premise:
 class DisarmHa(Procedure[Premise]):
     """Disarm HA. *mode* is the resource mode while HA is disarmed: ``freeze`` or ``ignore``."""
 
-    name: ClassVar[str] = "ha.disarm"
-    reads: ClassVar[Reads] = frozenset({COROSYNC, HA})
+    name = "ha.disarm"
+    reads = frozenset({COROSYNC, HA})
     traits = Traits(depends_on=("version",), edits_cluster_files=False)
 
     mode: str = "freeze"
@@ -149,8 +147,8 @@ class ArmHa(Procedure[Premise]):
             that.
     """
 
-    name: ClassVar[str] = "ha.arm"
-    reads: ClassVar[Reads] = guest_state.READS | unsalvaged.READS | {COROSYNC, EVIDENCE, HELD_GUESTS}
+    name = "ha.arm"
+    reads = guest_state.READS | unsalvaged.READS | {COROSYNC, EVIDENCE, HELD_GUESTS}
     traits = Traits(step_guard=with_standby_gate)
 
     stated_off: tuple[tuple[str, str], ...] = field(default=(), metadata=stored_as("off"))

@@ -146,7 +146,7 @@ class _WriteGroup(_ManageGroup):
 class AddGroup(_WriteGroup):
     """Create an HA group."""
 
-    name: ClassVar[str] = "ha.add-group"
+    name = "ha.add-group"
     verb: ClassVar[str] = "create"
 
     def new_settings(
@@ -164,7 +164,7 @@ class AddGroup(_WriteGroup):
 class SetGroup(_WriteGroup):
     """Change an HA group or its members. Settings that are not requested stay unchanged."""
 
-    name: ClassVar[str] = "ha.set-group"
+    name = "ha.set-group"
     verb: ClassVar[str] = "change"
 
     def new_settings(
@@ -178,7 +178,7 @@ class SetGroup(_WriteGroup):
 class RemoveGroup(_ManageGroup):
     """Remove an HA group. Its members remain HA resources and may then run on any node."""
 
-    name: ClassVar[str] = "ha.remove-group"
+    name = "ha.remove-group"
     verb: ClassVar[str] = "remove"
 
     def new_settings(

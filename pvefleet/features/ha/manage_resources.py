@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from typing import ClassVar
 
 from parsers.ha_resources_cfg import HaResource
 from pvefleet.core.advice import NextStep, pvefleet_step
@@ -24,7 +23,6 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
-from pvefleet.facts.section import Section
 from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.features.guests.backup.other_site import require_not_held
 from pvefleet.features.guests.listing import match_guests
@@ -72,9 +70,7 @@ class Premise:
 class _ManageGuests(Procedure[Premise]):
     """The base class of procedures that change HA resources. *guests* is a selector, as for ``guest.list``."""
 
-    reads: ClassVar[frozenset[Section]] = frozenset(
-        {QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION, HELD_GUESTS, TRANSFER_NETWORKS}
-    )
+    reads = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION, HELD_GUESTS, TRANSFER_NETWORKS})
     traits = Traits(status_task="ha.status", step_guard=with_provider_gate)
 
     guests: str
@@ -219,8 +215,8 @@ class AddGuests(_ManageGuests):
         options: the other options to set.
     """
 
-    name: ClassVar[str] = "ha.add"
-    reads: ClassVar[frozenset[Section]] = _ManageGuests.reads | {PLUGIN_SHARING}
+    name = "ha.add"
+    reads = _ManageGuests.reads | {PLUGIN_SHARING}
 
     state: str = ""
     options: tuple[tuple[str, str], ...] = ()
@@ -276,7 +272,7 @@ def _missing_replica_findings(cluster: Cluster, ha: HaModel, changes: Sequence[R
 class SetGuests(_ManageGuests):
     """Change the settings of HA resources. An empty *state* and options that are not listed stay unchanged."""
 
-    name: ClassVar[str] = "ha.set"
+    name = "ha.set"
 
     state: str = ""
     options: tuple[tuple[str, str], ...] = ()
@@ -313,7 +309,7 @@ class SetGuests(_ManageGuests):
 class DisableGuests(_ManageGuests):
     """Set HA resources to ``ignored``. The guests keep their power state, options and rules."""
 
-    name: ClassVar[str] = "ha.disable"
+    name = "ha.disable"
     traits = replace(_ManageGuests.traits, depends_on=("guest_processes",))
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
@@ -335,7 +331,7 @@ class DisableGuests(_ManageGuests):
 class EnableGuests(_ManageGuests):
     """Resume HA management of ignored resources. Running guests keep running, and stopped guests stay stopped."""
 
-    name: ClassVar[str] = "ha.enable"
+    name = "ha.enable"
     traits = replace(_ManageGuests.traits, depends_on=("guest_processes",))
 
     def title(self, names: str) -> str:
@@ -351,7 +347,7 @@ class EnableGuests(_ManageGuests):
 class RemoveGuests(_ManageGuests):
     """Remove guests from HA and from the rules that list them. The guests keep their power state."""
 
-    name: ClassVar[str] = "ha.remove"
+    name = "ha.remove"
 
     def title(self, names: str) -> str:
         return f"remove {names} from HA"

@@ -23,7 +23,6 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
-from pvefleet.facts.section import Section
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.sources.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.features.guests.steps import guest_state
@@ -66,7 +65,7 @@ class Premise:
 class ManagePlacement(Procedure[_P]):
     """The base class of procedures that change one HA rule or group, and so may move guests."""
 
-    reads: ClassVar[frozenset[Section]] = READS | {ZFS, BANDWIDTH_LIMITS}
+    reads = READS | {ZFS, BANDWIDTH_LIMITS}
     verb: ClassVar[str]
 
     @property
@@ -206,7 +205,7 @@ class _WriteRule(_ManageRule):
 class AddRule(_WriteRule):
     """Create an HA rule."""
 
-    name: ClassVar[str] = "ha.add-rule"
+    name = "ha.add-rule"
     verb: ClassVar[str] = "create"
 
     def new_settings(self, cluster: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
@@ -222,7 +221,7 @@ class AddRule(_WriteRule):
 class SetRule(_WriteRule):
     """Change an HA rule. Settings that are not requested stay unchanged."""
 
-    name: ClassVar[str] = "ha.set-rule"
+    name = "ha.set-rule"
     verb: ClassVar[str] = "change"
 
     def new_settings(self, cluster: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
@@ -234,7 +233,7 @@ class SetRule(_WriteRule):
 class RemoveRule(_ManageRule):
     """Remove an HA rule. Its guests remain HA resources."""
 
-    name: ClassVar[str] = "ha.remove-rule"
+    name = "ha.remove-rule"
     verb: ClassVar[str] = "remove"
 
     def new_settings(self, cluster: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:  # noqa: ARG002

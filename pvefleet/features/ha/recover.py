@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import Refused
@@ -18,7 +17,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Revert, Step
-from pvefleet.facts.section import Section
 from pvefleet.features.guests.locks.kinds import unlock_advice
 from pvefleet.features.guests.steps import guest_state, pending_imports
 from pvefleet.features.guests.steps.diagnosis import start_diagnosis
@@ -88,9 +86,9 @@ class RecoverGuest(Procedure[Premise]):
     *way* is the name of a method from :func:`pvefleet.features.ha.recover_methods.recovery_methods`.
     """
 
-    name: ClassVar[str] = "ha.recover"
+    name = "ha.recover"
     traits = Traits(is_rescue=True, status_task="ha.status")
-    reads: ClassVar[frozenset[Section]] = READS
+    reads = READS
 
     guest: str
     way: str

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.finding import Finding
@@ -19,7 +18,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.reports.runs import Details
-from pvefleet.facts.section import Section
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.maintenance import node_steps, stop_steps, unplanned_guests
 from pvefleet.features.maintenance.drain_plan import (
@@ -62,9 +60,9 @@ class EmptyNode(Procedure[DrainPlan]):
 class Drain(EmptyNode):
     """Drain a node and leave it in maintenance mode. The options are those of :class:`DrainOptions`."""
 
-    name: ClassVar[str] = "node.drain"
+    name = "node.drain"
     traits = Traits(depends_on=("quorum", "version", "guest_processes"), stops_all=False, step_guard=with_provider_gate)
-    reads: ClassVar[frozenset[Section]] = PLAN_READS
+    reads = PLAN_READS
 
     suspend_rules: bool = False
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
@@ -112,7 +111,7 @@ class Reboot(Procedure[Premise]):
         if_needed: skip the nodes that have no pending kernel and, with *update*, nothing to upgrade.
     """
 
-    name: ClassVar[str] = "node.reboot"
+    name = "node.reboot"
     traits = Traits(
         depends_on=("quorum", "version", "guest_processes"),
         members_only=True,

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.finding import Finding
@@ -17,7 +16,6 @@ from pvefleet.engine.procedure import Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.transfer_watch import migrations_from
-from pvefleet.facts.section import Section
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.maintenance import ceph_steps, checks, node_outage, node_steps, stop_steps, unplanned_guests
@@ -40,14 +38,14 @@ _POWER_OFF_TIMEOUT = 600.0
 class Shutdown(EmptyNode):
     """Drain a node and power it off. The options are those of :class:`.maintenance.reboot_nodes.Reboot`."""
 
-    name: ClassVar[str] = "node.shutdown"
+    name = "node.shutdown"
     traits = Traits(
         depends_on=("quorum", "version", "guest_processes"),
         members_only=True,
         edits_cluster_files=False,
         step_guard=with_provider_gate,
     )
-    reads: ClassVar[frozenset[Section]] = PLAN_READS | ceph_steps.READS
+    reads = PLAN_READS | ceph_steps.READS
 
     here: str = ""
     accepted: tuple[str, ...] = ()

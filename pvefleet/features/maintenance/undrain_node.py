@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, remark, suggest
 from pvefleet.core.errors import Refused
@@ -22,7 +21,6 @@ from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.engine.steps import Step, VerificationStep, blocked_step
 from pvefleet.facts.guests.held import HELD_GUESTS
-from pvefleet.facts.section import Section
 from pvefleet.features.guests.backup.other_site import site_held_for
 from pvefleet.features.guests.placement.fit import doubt_findings
 from pvefleet.features.guests.placement.transfer_fit import transfer_findings
@@ -107,8 +105,8 @@ class Undrain(Procedure[UndrainPlan]):
         evacuated: guests that HA has moved away for a drain.
     """
 
-    name: ClassVar[str] = "node.undrain"
-    reads: ClassVar[frozenset[Section]] = PLAN_READS | ceph_steps.RECOVERY_READS | {HELD_GUESTS}
+    name = "node.undrain"
+    reads = PLAN_READS | ceph_steps.RECOVERY_READS | {HELD_GUESTS}
     traits = Traits(depends_on=("version",), stops_all=False)
 
     node: str

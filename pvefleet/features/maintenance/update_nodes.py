@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, pvefleet_step, run_next, suggest
 from pvefleet.core.errors import Refused
@@ -34,7 +33,6 @@ from pvefleet.engine.steps import OnResume, Step, VerificationStep
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.host.services import HA_DAEMONS, SCHEDULER, UNIT_STATES, WEB_DAEMONS
 from pvefleet.facts.quorum.corosync import COROSYNC
-from pvefleet.facts.section import Reads
 from pvefleet.features.corosync import restart_corosync
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
@@ -88,11 +86,11 @@ class UpdatePremise:
 class Update(Procedure[UpdatePremise]):
     """Upgrade the packages of nodes, one after another, without a reboot."""
 
-    name: ClassVar[str] = "node.update"
+    name = "node.update"
     traits = Traits(
         depends_on=("quorum", "guest_processes", "ha.watchdog"), members_only=True, edits_cluster_files=False
     )
-    reads: ClassVar[Reads] = update_need.READS | guest_state.READS | {COROSYNC, UNIT_STATES, GUEST_CONFIGS}
+    reads = update_need.READS | guest_state.READS | {COROSYNC, UNIT_STATES, GUEST_CONFIGS}
 
     nodes: tuple[str, ...]
     accepted: tuple[str, ...] = ()

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.finding import Finding
@@ -17,7 +16,6 @@ from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import Section
 from pvefleet.features.membership import join_checks as joining
 from pvefleet.features.membership import preflight
 from pvefleet.features.membership.join_scripts import member_options
@@ -41,8 +39,8 @@ class CreatePremise:
 class CreateCluster(Procedure[CreatePremise]):
     """Create a cluster whose only member is ``founder``."""
 
-    name: ClassVar[str] = "cluster.create"
-    reads: ClassVar[frozenset[Section]] = frozenset({PREFLIGHT, TASKS})
+    name = "cluster.create"
+    reads = frozenset({PREFLIGHT, TASKS})
     traits = Traits(keeps_backup=True, next_task="cluster.preflight")
 
     founder: Candidate

@@ -11,7 +11,6 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
-from typing import ClassVar
 
 from parsers.corosync_conf import ConfQdevice
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
@@ -33,7 +32,6 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import Section
 from pvefleet.features.guests.rescue import start_command
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.membership import join_checks as joining
@@ -82,8 +80,8 @@ class JoinCluster(Procedure[JoinPremise]):
         accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
 
-    name: ClassVar[str] = "cluster.join"
-    reads: ClassVar[frozenset[Section]] = frozenset({PREFLIGHT, TASKS, HA, TRANSFER_NETWORKS, *DISK_SECTIONS})
+    name = "cluster.join"
+    reads = frozenset({PREFLIGHT, TASKS, HA, TRANSFER_NETWORKS, *DISK_SECTIONS})
     traits = Traits(depends_on=("preflight.authkey",), keeps_backup=True, next_task="cluster.status")
 
     joiners: tuple[Candidate, ...]

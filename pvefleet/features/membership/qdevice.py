@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import ClassVar, Unpack
+from typing import Unpack
 
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
@@ -26,7 +26,6 @@ from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionOptions, ActionStep, OnResume, Revert
 from pvefleet.facts.quorum.qnetd import KEY_TRANSFER_FILE, QNETD
 from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import Section
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.membership import qnetd_checks, removal
 from pvefleet.features.membership.qdevice_steps import (
@@ -84,7 +83,7 @@ class _QdeviceChange(Procedure[QdevicePremise]):
         qnetd: the IP address of the QNetd server; empty if there is no QDevice to remove.
     """
 
-    reads: ClassVar[frozenset[Section]] = frozenset({QNETD, TASKS})
+    reads = frozenset({QNETD, TASKS})
     traits = Traits(keeps_backup=True, status_task="cluster.qdevice-status", next_task="cluster.qdevice-status")
 
     qnetd: str
@@ -116,7 +115,7 @@ class _QdeviceChange(Procedure[QdevicePremise]):
 class SetUpQdevice(_QdeviceChange):
     """Set up a QDevice. With ``install``, first install missing packages on the nodes and on the QNetd server."""
 
-    name: ClassVar[str] = "cluster.qdevice-setup"
+    name = "cluster.qdevice-setup"
     traits = replace(_QdeviceChange.traits, depends_on=("conf_running_file",))
 
     install: bool = False
@@ -182,7 +181,7 @@ class RemoveQdevice(_QdeviceChange):
         purge_host: also uninstall corosync-qnetd from the server, provided that no other cluster uses it.
     """
 
-    name: ClassVar[str] = "cluster.qdevice-remove"
+    name = "cluster.qdevice-remove"
     traits = replace(_QdeviceChange.traits, depends_on=("qdevice",))
 
     purge_host: bool = False

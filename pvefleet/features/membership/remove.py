@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
@@ -31,7 +30,6 @@ from pvefleet.engine.steps import ActionStep, Revert, Step
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.mentions import MENTIONS
 from pvefleet.facts.quorum.memberships import EVIDENCE
-from pvefleet.facts.section import Section
 from pvefleet.features.guests.provider_findings import planned_storage_findings, running_dependents
 from pvefleet.features.guests.providers import outage_of
 from pvefleet.features.guests.replicas import last_copy
@@ -79,8 +77,8 @@ class RemoveNode(Procedure[RemovePremise]):
         drain: whether to migrate the node's guests to other nodes first.
     """
 
-    name: ClassVar[str] = "cluster.remove"
-    reads: ClassVar[frozenset[Section]] = READS | {HA, EVIDENCE, MENTIONS}
+    name = "cluster.remove"
+    reads = READS | {HA, EVIDENCE, MENTIONS}
     traits = Traits(keeps_backup=True, next_task="cluster.status", step_guard=with_provider_gate)
 
     nodes: tuple[str, ...]

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, pvefleet_step, remark, suggest
 from pvefleet.core.finding import Finding
@@ -26,7 +25,6 @@ from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.detached import TASKS, UNIT
-from pvefleet.facts.section import Reads
 from pvefleet.features.access.prepare.local_key import KEYS_DIR
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.membership import kept_guests, reset_checks
@@ -113,8 +111,8 @@ class ResetNode(Procedure[ResetPremise]):
             to a member. None if they are unknown: then /etc/pve/priv/authorized_keys is left unchanged.
     """
 
-    name: ClassVar[str] = "cluster.reset"
-    reads: ClassVar[Reads] = RemoveNode.reads | kept_guests.READS | {GUESTS, HA, MACHINE_STATES, PREFLIGHT, TASKS}
+    name = "cluster.reset"
+    reads = RemoveNode.reads | kept_guests.READS | {GUESTS, HA, MACHINE_STATES, PREFLIGHT, TASKS}
     traits = Traits(keeps_backup=True, edits_cluster_files=False)
 
     node: str

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import ClassVar
 
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
-from pvefleet.facts.section import Reads
 from pvefleet.features.guests import owed
 from pvefleet.features.guests.listing import selector_scope
 from pvefleet.features.guests.owed_steps import forget_failover_step
@@ -33,8 +31,8 @@ class Premise:
 class DiscardFailback(Procedure[Premise]):
     """Forget that the selected guests came from the node *to*. Their replication jobs stay as they are."""
 
-    name: ClassVar[str] = "guest.failback --discard"
-    reads: ClassVar[Reads] = owed.READS
+    name = "guest.failback --discard"
+    reads = owed.READS
     traits = Traits(members_only=True, next_task="cluster.status")
 
     to: str

@@ -12,7 +12,6 @@ from pvefleet.core.findings.drain import MIGRATION_WOULD_FAIL
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.facts.section import Section
 from pvefleet.features.guests.placement.prerequisites import migration_doubts
 from pvefleet.features.guests.placement.transfer_fit import transfer_findings
 from pvefleet.features.guests.provider_findings import guest_stop_findings
@@ -39,7 +38,7 @@ _RELOCATE_FIX = (
 class _MoveGuest(Procedure[Premise]):
     """Move one guest to another node. *guest* is its VMID, its name or its HA service ID."""
 
-    reads: ClassVar[frozenset[Section]] = PLAN_READS
+    reads = PLAN_READS
     traits = Traits(step_guard=with_provider_gate)
     verb: ClassVar[str]
 
@@ -101,7 +100,7 @@ class _MoveGuest(Procedure[Premise]):
 class MigrateGuest(_MoveGuest):
     """Have HA migrate a guest."""
 
-    name: ClassVar[str] = "ha.migrate"
+    name = "ha.migrate"
     verb: ClassVar[str] = MIGRATE
 
 
@@ -109,5 +108,5 @@ class MigrateGuest(_MoveGuest):
 class RelocateGuest(_MoveGuest):
     """Have HA shut a guest down, move it, and start it again."""
 
-    name: ClassVar[str] = "ha.relocate"
+    name = "ha.relocate"
     verb: ClassVar[str] = RELOCATE

@@ -28,7 +28,6 @@ from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import STALL_SECONDS, migrations_from
-from pvefleet.facts.section import Section
 from pvefleet.features.failover import from_replica
 from pvefleet.features.failover.data_loss import worst_loss
 from pvefleet.features.failover.from_replica import ReplicaRecovery
@@ -139,7 +138,7 @@ def _guest_labels(premise: Premise) -> list[str]:
 class _MigrationProcedure(Procedure[Premise]):
     """The base of the three migration procedures. *to* is the target node, and *guests* is the selector."""
 
-    reads: ClassVar[frozenset[Section]] = PLAN_READS | power_tasks.READS
+    reads = PLAN_READS | power_tasks.READS
     traits = Traits(
         stops_all=False,
         status_task="guest.list",
@@ -443,7 +442,7 @@ class Migrate(_MigrationProcedure):
     No guest is migrated if a guest that was named explicitly cannot be migrated.
     """
 
-    name: ClassVar[str] = "guest.migrate"
+    name = "guest.migrate"
     mode: ClassVar[MigrationMode] = MigrationMode.MIGRATE
     nothing_to_move: ClassVar[str] = "all selected guests are already on the target node"
     action: ClassVar[str] = "migrate {guests} to {to}"
@@ -457,7 +456,7 @@ class Migrate(_MigrationProcedure):
 class Switchover(_MigrationProcedure):
     """Migrate guests to the node that has their replicas, after updating the replicas."""
 
-    name: ClassVar[str] = "guest.switchover"
+    name = "guest.switchover"
     traits = replace(_MigrationProcedure.traits, depends_on=("replication.states",))
     mode: ClassVar[MigrationMode] = MigrationMode.SWITCHOVER
     action: ClassVar[str] = "switch over {guests} to {to}"
@@ -467,8 +466,8 @@ class Switchover(_MigrationProcedure):
 class Failback(_MigrationProcedure):
     """Migrate guests back to a node that has returned."""
 
-    name: ClassVar[str] = "guest.failback"
-    reads: ClassVar[frozenset[Section]] = _MigrationProcedure.reads | owed.READS | ha_recoveries.READS
+    name = "guest.failback"
+    reads = _MigrationProcedure.reads | owed.READS | ha_recoveries.READS
     traits = replace(_MigrationProcedure.traits, depends_on=("replication.states",), next_task="replication.status")
     mode: ClassVar[MigrationMode] = MigrationMode.FAILBACK
     nothing_to_move: ClassVar[str] = (

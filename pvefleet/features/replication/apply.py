@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.jobs import JOBS_NOT_DECLARED
@@ -16,7 +15,6 @@ from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.steps import ActionStep
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.node_logins import REPLICATION
-from pvefleet.facts.section import Section
 from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.features.guests.placement import transfer_fit
 from pvefleet.features.guests.placement.replica_fit import (
@@ -63,8 +61,8 @@ class ApplyJobs(Procedure[ApplyPremise]):
         accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
 
-    name: ClassVar[str] = "replication.apply"
-    reads: ClassVar[frozenset[Section]] = REPLICA_READS | transfer_fit.READS | {GUESTS, PLUGIN_SHARING}
+    name = "replication.apply"
+    reads = REPLICA_READS | transfer_fit.READS | {GUESTS, PLUGIN_SHARING}
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     entries: tuple[Declaration, ...]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
@@ -15,7 +14,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.facts.pve.node_logins import REPLICATION
-from pvefleet.facts.section import Section
 from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.features.guests.placement import transfer_fit
 from pvefleet.features.guests.placement.replica_fit import (
@@ -47,8 +45,8 @@ class CreateJobPremise:
 class CreateJob(Procedure[CreateJobPremise]):
     """Create a replication job."""
 
-    name: ClassVar[str] = "replication.create"
-    reads: ClassVar[frozenset[Section]] = REPLICA_READS | transfer_fit.READS | {PLUGIN_SHARING}
+    name = "replication.create"
+    reads = REPLICA_READS | transfer_fit.READS | {PLUGIN_SHARING}
     traits = Traits(status_task="replication.status", next_task="replication.status --watch 10")
 
     guest: int

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import ClassVar
 
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.core.finding import Finding
@@ -15,7 +14,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.section import Section
 from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.replicas import jobs as replication_jobs
 from pvefleet.features.guests.replicas import last_copy
@@ -56,8 +54,8 @@ class DeleteJobPremise:
 class DeleteJob(Procedure[DeleteJobPremise]):
     """Remove a replication job. *how* determines what happens to its replica."""
 
-    name: ClassVar[str] = "replication.delete"
-    reads: ClassVar[frozenset[Section]] = REPLICA_READS | {HA, BLACK_BOX}
+    name = "replication.delete"
+    reads = REPLICA_READS | {HA, BLACK_BOX}
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     job: str

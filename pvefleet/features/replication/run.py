@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import ClassVar
 
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.core.advice import Effect, native_step
@@ -23,7 +22,6 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.transfers import TransferKind
 from pvefleet.facts.host.services import UNIT_STATES
 from pvefleet.facts.pve.node_logins import REPLICATION
-from pvefleet.facts.section import Section
 from pvefleet.features.guests.placement import transfer_fit
 from pvefleet.features.guests.placement.prerequisites import job_storage_obstacles
 from pvefleet.features.guests.placement.replica_fit import (
@@ -67,8 +65,8 @@ class RunJobPremise:
 class RunJob(Procedure[RunJobPremise]):
     """Run a replication job now."""
 
-    name: ClassVar[str] = "replication.run"
-    reads: ClassVar[frozenset[Section]] = REPLICA_READS | transfer_fit.READS | {GUESTS, UNIT_STATES}
+    name = "replication.run"
+    reads = REPLICA_READS | transfer_fit.READS | {GUESTS, UNIT_STATES}
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     job: str

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, ClassVar
+from typing import Any
 
 from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
@@ -18,7 +18,6 @@ from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import Revert
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.section import Section
 from pvefleet.features.guests import rescue
 from pvefleet.features.guests.comparison.compare import VOLUME_READS, compare_with_config
 from pvefleet.features.guests.comparison.findings import data_finding
@@ -61,7 +60,7 @@ class ChangeJobPremise:
 class _ChangeJob(Procedure[ChangeJobPremise]):
     """Base class of the procedures that change one job. The job must exist and must not be marked for removal."""
 
-    reads: ClassVar[frozenset[Section]] = frozenset({REPLICATION, GUEST_CONFIGS})
+    reads = frozenset({REPLICATION, GUEST_CONFIGS})
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     job: str
@@ -95,7 +94,7 @@ def _rescue_advice(outcome: Outcome[Any], jobs: Mapping[str, ChangeJobPremise]) 
 class UpdateJob(_ChangeJob):
     """Change a job's schedule, rate limit (in MB/s, 0 for no limit) or comment. None leaves a setting unchanged."""
 
-    name: ClassVar[str] = "replication.update"
+    name = "replication.update"
 
     schedule: str | None = None
     rate: float | None = None
@@ -141,8 +140,8 @@ class DisableJobsPremise(ChangeJobPremise):
 class DisableJob(Procedure[DisableJobsPremise]):
     """Disable the jobs whose comma-separated IDs are in *job*. Their replicas are no longer updated."""
 
-    name: ClassVar[str] = "replication.disable"
-    reads: ClassVar[frozenset[Section]] = _ChangeJob.reads
+    name = "replication.disable"
+    reads = _ChangeJob.reads
     traits = replace(_ChangeJob.traits, is_rescue=True)
 
     job: str
@@ -190,8 +189,8 @@ class DisableJob(Procedure[DisableJobsPremise]):
 class EnableJob(_ChangeJob):
     """Enable a job, unless it would overwrite data that exists only on its target and that loss is not *accepted*."""
 
-    name: ClassVar[str] = "replication.enable"
-    reads: ClassVar[frozenset[Section]] = REPLICA_READS | VOLUME_READS
+    name = "replication.enable"
+    reads = REPLICA_READS | VOLUME_READS
 
     accepted: tuple[str, ...] = ()
 

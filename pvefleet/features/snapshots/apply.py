@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, suggest
 from pvefleet.core.finding import Finding
@@ -25,7 +24,6 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.facts.section import Section
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.features.guests.ceph_pools import full_pool_findings
 from pvefleet.features.guests.storages import guests_on_full_storage
@@ -61,9 +59,9 @@ class ApplySnapshots(Procedure[Premise]):
     only those guests.
     """
 
-    name: ClassVar[str] = "snapshot.apply"
+    name = "snapshot.apply"
     # A generated name is not looked up on the disks.
-    reads: ClassVar[frozenset[Section]] = (CreateSnapshots.reads - {VOLUMES}) | PruneSnapshots.reads
+    reads = (CreateSnapshots.reads - {VOLUMES}) | PruneSnapshots.reads
     traits = Traits(
         stops_all=False,
         status_task="guest.list",

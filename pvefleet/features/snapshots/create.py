@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, ClassVar
+from typing import Any
 
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
@@ -80,8 +80,8 @@ class CreateSnapshots(Procedure[Premise]):
         group: start all snapshots together once all the guests are free, ignoring the concurrency limits.
     """
 
-    name: ClassVar[str] = "snapshot.create"
-    reads: ClassVar[frozenset[Section]] = frozenset(
+    name = "snapshot.create"
+    reads = frozenset(
         {
             *(QUORUM, GUEST_CONFIGS, GUESTS),
             *(REPLICATION_CONFIG, STORAGES, ZFS, QEMU_VERSIONS, MAPPED_DEVICES, VOLUMES, FULL_CEPH_POOLS),

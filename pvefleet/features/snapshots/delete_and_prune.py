@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
@@ -30,7 +29,6 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.transfers import TransferKind
-from pvefleet.facts.section import Section
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
@@ -138,7 +136,7 @@ class _Deletion(Procedure[Premise]):
         accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
 
-    reads: ClassVar[frozenset[Section]] = frozenset(
+    reads = frozenset(
         {QUORUM, GUEST_CONFIGS, GUESTS, REPLICATION, ZFS, ZFS_REFERENCES, QEMU_VERSIONS, MAPPED_DEVICES, *READS}
     )
     traits = Traits(stops_all=False, status_task="guest.list", next_task="snapshot.list")
@@ -230,8 +228,8 @@ class _Deletion(Procedure[Premise]):
 class DeleteSnapshots(_Deletion):
     """Delete the named snapshot from each guest that has it."""
 
-    name: ClassVar[str] = "snapshot.delete"
-    reads: ClassVar[frozenset[Section]] = _Deletion.reads | {VOLUMES}
+    name = "snapshot.delete"
+    reads = _Deletion.reads | {VOLUMES}
 
     snapshot: str
 
@@ -270,7 +268,7 @@ class PruneSnapshots(_Deletion):
         only_running: whether that snapshot is taken only of running guests.
     """
 
-    name: ClassVar[str] = "snapshot.prune"
+    name = "snapshot.prune"
 
     series: Series
     keep: Keep

@@ -10,7 +10,6 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, remark, suggest
 from pvefleet.core.finding import Finding
@@ -35,7 +34,6 @@ from pvefleet.facts.guests.replication import REPLICATION as REPLICATION_SECTION
 from pvefleet.facts.guests.transfers import TransferKind
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
-from pvefleet.facts.section import Section
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
@@ -141,11 +139,11 @@ class RollbackGuest(Procedure[Premise]):
         accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
 
-    name: ClassVar[str] = "snapshot.rollback"
+    name = "snapshot.rollback"
     traits = Traits(
         depends_on=("guest_processes",), status_task="guest.list", next_task="guest.list", step_guard=with_provider_gate
     )
-    reads: ClassVar[frozenset[Section]] = frozenset(
+    reads = frozenset(
         {
             GUEST_CONFIGS,
             GUESTS,

@@ -9,7 +9,6 @@ from pvefleet.facts.base import QUORUM
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.section import Section
 from pvefleet.features.guests.steps.guest_lanes import READS
 from pvefleet.features.guests.unlock import RemoveLock
 
@@ -18,6 +17,6 @@ from pvefleet.features.guests.unlock import RemoveLock
 class UnlockGuest(RemoveLock):
     """Remove a lock that a known kind of task left behind."""
 
-    name: ClassVar[str] = "snapshot.unlock"
+    name = "snapshot.unlock"
     any_lock: ClassVar[bool] = False
-    reads: ClassVar[frozenset[Section]] = frozenset({QUORUM, GUESTS, GUEST_CONFIGS, HELD_GUESTS, *READS})
+    reads = frozenset({QUORUM, GUESTS, GUEST_CONFIGS, HELD_GUESTS, *READS})

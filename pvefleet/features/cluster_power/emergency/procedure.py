@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import Refused
@@ -36,7 +35,6 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.runs.held_run import RUNS
-from pvefleet.facts.section import Section
 from pvefleet.facts.storage.ceph import CEPH
 from pvefleet.features.cluster_power import shutdown_marker
 from pvefleet.features.cluster_power.emergency.bundle import bundle_for
@@ -103,8 +101,8 @@ class EmergencyShutdown(Procedure[Premise]):
         standbys: the clusters that may take over the guests. ``cluster.start`` must check them.
     """
 
-    name: ClassVar[str] = PROCEDURE
-    reads: ClassVar[frozenset[Section]] = PROVIDER_READS | {GUESTS, GUEST_MARKS, HA, RUNS, CEPH, BLACK_BOX}
+    name = PROCEDURE
+    reads = PROVIDER_READS | {GUESTS, GUEST_MARKS, HA, RUNS, CEPH, BLACK_BOX}
     traits = Traits(members_only=True, next_task="cluster.start")
 
     nodes: tuple[str, ...] = ()

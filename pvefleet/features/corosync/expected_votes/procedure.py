@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, pvefleet_step, remark, run_next, suggest
 from pvefleet.core.errors import Refused
@@ -28,7 +27,6 @@ from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.corosync import SETTINGS
 from pvefleet.facts.quorum.memberships import EVIDENCE
-from pvefleet.facts.section import Section
 from pvefleet.features.guests import rescue
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.model import cluster_health
@@ -82,9 +80,9 @@ class SetExpectedVotes(Procedure[Premise]):
     With *is_held*, the change is repeated without the operator, so only ``--off`` may give the statements.
     """
 
-    name: ClassVar[str] = "cluster.expected"
+    name = "cluster.expected"
     traits = Traits(is_rescue=True, members_only=True, next_task="cluster.status")
-    reads: ClassVar[frozenset[Section]] = frozenset({HA, EVIDENCE, GUESTS, MACHINE_STATES})
+    reads = frozenset({HA, EVIDENCE, GUESTS, MACHINE_STATES})
 
     votes: int
     off: tuple[tuple[str, str], ...] = ()
@@ -216,8 +214,8 @@ class RestorePremise:
 class RestoreExpectedVotes(Procedure[RestorePremise]):
     """Make corosync recalculate expected votes from the nodelist."""
 
-    name: ClassVar[str] = "cluster.expected-restore"
-    reads: ClassVar[frozenset[Section]] = frozenset({SETTINGS})
+    name = "cluster.expected-restore"
+    reads = frozenset({SETTINGS})
     traits = Traits(members_only=True, next_task="cluster.status", edits_cluster_files=False)
 
     @property

@@ -7,7 +7,6 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
@@ -30,7 +29,6 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import Section
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.recovery.database import sources, swap_program
 from pvefleet.features.recovery.database.backup_file_command import read_planned_database
@@ -104,10 +102,8 @@ class RepairDatabase(Procedure[RepairPremise]):
         off: pairs of a node and how the operator knows that it is powered off.
     """
 
-    name: ClassVar[str] = "node.repair-db"
-    reads: ClassVar[frozenset[Section]] = frozenset(
-        {DATABASE_CHECK, TASKS, EVIDENCE, GUESTS, HA, REPLICATION, MACHINE_STATES}
-    )
+    name = "node.repair-db"
+    reads = frozenset({DATABASE_CHECK, TASKS, EVIDENCE, GUESTS, HA, REPLICATION, MACHINE_STATES})
     traits = Traits(next_task="cluster.status", edits_cluster_files=False)
 
     node: str

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep
 from pvefleet.core.errors import Refused
@@ -81,7 +80,7 @@ class RestoreGuests(Procedure[Premise]):
         stranded: each of those guests with its node. A retry needs this, because a restored guest has a new owner.
     """
 
-    name: ClassVar[str] = NAME
+    name = NAME
     traits = Traits(
         stops_all=False,
         per_guest_codes=frozenset(

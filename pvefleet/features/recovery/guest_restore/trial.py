@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, suggest
 from pvefleet.core.errors import Refused
@@ -22,7 +21,6 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
-from pvefleet.facts.section import Reads
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.backup import hold
@@ -48,8 +46,8 @@ class Premise:
 class RunRestoreTests(Procedure[Premise]):
     """Test the backups of guests, one after another. A failed test stops no other test."""
 
-    name: ClassVar[str] = "guest.restore --test"
-    reads: ClassVar[Reads] = (
+    name = "guest.restore --test"
+    reads = (
         trial_steps.READS
         | hold.READS
         | {GUESTS, GUEST_CONFIGS, REPLICATION, ZFS, ROOM, SEPARATE_STORAGES, VMID_RULES, FULL_CEPH_POOLS}

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import ClassVar
 
 from pvefleet.core.advice import Fix, NextStep, manual_step, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused, UsageError
@@ -70,7 +69,7 @@ class RestoreNode(Procedure[RestorePremise]):
         accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
 
-    name: ClassVar[str] = HOLDER
+    name = HOLDER
     traits = Traits(
         depends_on=tuple(
             map(
