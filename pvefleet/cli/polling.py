@@ -36,17 +36,17 @@ class TimedFacts:
     """The result of one poll: the facts, the sections read, and the start and end on the local monotonic clock."""
 
     facts: Cluster
-    sections: frozenset[Section]
+    sections: Reads
     started: float
     ended: float
 
 
-def start_poll(fleet: Fleet, sections: frozenset[Section]) -> Callable[[], TimedFacts]:
+def start_poll(fleet: Fleet, sections: Reads) -> Callable[[], TimedFacts]:
     """Start polling *sections* in the background, and return a function that waits for the result."""
     from pvefleet.facts import cluster
 
     # Two threads that import at the same time block each other, so build the script before the thread starts.
-    cluster.script_for_sections(*sections)
+    cluster.script_for_sections(*(item for item in sections if isinstance(item, Section)))
     clock = fleet.environment.monotonic
 
     def poll() -> TimedFacts:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
 
 _UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 _MAX_EXACT_SECONDS = 600.0
@@ -82,3 +83,8 @@ def suggest_similar(name: str, candidates: Iterable[str]) -> str:
     """Return ``did you mean NAME?`` for the closest of *candidates*, or an empty string if none is close."""
     close = difflib.get_close_matches(name, list(candidates), n=1, cutoff=0.6)
     return f"did you mean {close[0]}?" if close else ""
+
+
+def utc_time(seconds: float) -> str:
+    """Return a Unix time as reports show it. That form sorts by time, and reads the same in every time zone."""
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"

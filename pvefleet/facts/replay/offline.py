@@ -20,7 +20,7 @@ from typing import Any
 from parsers import corosync_conf, pmxcfs_members
 from parsers.errors import ParseError
 from pvefleet.core.errors import UsageError
-from pvefleet.core.formatting import count
+from pvefleet.core.formatting import count, utc_time
 from pvefleet.core.node import Outcome
 from pvefleet.core.node_runtime.allow_list.cluster_formats import STORAGE
 from pvefleet.core.node_runtime.allow_list.guest_program import allowed_config
@@ -195,7 +195,7 @@ def _node_directories(paths: Iterable[str]) -> list[str]:
 
 def _raw_facts(answers: Mapping[str, Answer], node: str, at: float) -> RawFacts:
     outcome = Outcome(node, NodeReading(Answers(answers, at, at, missing=NOT_KEPT), at, at), None, 0.0, "backup")
-    taken_at = f"{datetime.fromtimestamp(at, UTC):%Y-%m-%dT%H:%M:%SZ}"
+    taken_at = utc_time(at)
     return RawFacts("", taken_at, 1.0, node, frozenset(), ((node, node),), (outcome,), is_config_only=True)
 
 

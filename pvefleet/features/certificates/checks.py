@@ -6,7 +6,6 @@ The report and its findings come first, followed by the gates that procedures us
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import UTC, datetime
 from math import floor
 
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
@@ -21,7 +20,7 @@ from pvefleet.core.findings.certificates import (
     SERVED_CERTIFICATE_DIFFERS,
 )
 from pvefleet.core.findings.config import CONF_FAILS_RESTART
-from pvefleet.core.formatting import count
+from pvefleet.core.formatting import count, utc_time
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.observation import ProblemKind
@@ -125,7 +124,7 @@ def _row(node: ClusterNode, certificates: CertificateFacts, certificate: Certifi
         subject=certificate.subject,
         issuer=certificate.issuer,
         names=certificate.names,
-        ends=datetime.fromtimestamp(ends, UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
+        ends=utc_time(ends),
         days_left=floor(_days_left(node, ends)),
         fingerprint=certificate.fingerprint,
     )

@@ -78,7 +78,7 @@ class ChangePower(Procedure[Premise]):
     """
 
     action: ClassVar[Action]
-    reads = _READS | {MACHINE_STATES}
+    reads: ClassVar[Reads] = _READS | {MACHINE_STATES}
     traits = Traits(
         stops_all=False,
         per_guest_codes=frozenset(kind.code for kind in (*kinds_in(guest_power), IMPORT_PENDING)),

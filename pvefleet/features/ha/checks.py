@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from datetime import UTC, datetime
 
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import utc_time
 from pvefleet.features.ha.blocked_recovery import blocking_resources
 from pvefleet.features.ha.migration_loops import migration_loop_findings
 from pvefleet.features.ha.report import FailoverRow, HaGroupsReport, HaReport, HaRulesReport, HaServiceRow, HaSummary
@@ -149,6 +149,6 @@ def _last_failover(cluster: Cluster, view: HaModel) -> tuple[FailoverRow | None,
     if last is None:
         # Only the latest entries are read, so failed attempts can hide an earlier failover.
         return None, () if any(failovers_by_node.values()) else tuple(failovers_by_node)
-    at = datetime.fromtimestamp(int(last.at), tz=UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    at = utc_time(int(last.at))
     row = FailoverRow(at, last.sid, names.in_inventory(last.source), names.in_inventory(last.target))
     return row, tuple(failovers_by_node)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from datetime import UTC, datetime
+
+from pvefleet.core.formatting import utc_time
 
 JOURNAL_TIMEOUT = 6.0
 _MAX_MESSAGES = 8
@@ -36,7 +37,7 @@ def journalctl_argv(sid: str) -> tuple[str, ...]:
 def recent_errors(journals: Mapping[str, str]) -> tuple[str, ...]:
     """Return the most recent error messages, oldest first. *journals* maps each node to its journal output."""
     entries = sorted(set(_error_entries(journals)))
-    return tuple(f"{_format_timestamp(at)} {node} {message}" for at, node, message in entries[-_MAX_MESSAGES:])
+    return tuple(f"{utc_time(at)} {node} {message}" for at, node, message in entries[-_MAX_MESSAGES:])
 
 
 def _error_entries(journals: Mapping[str, str]) -> Iterable[tuple[float, str, str]]:
@@ -44,7 +45,3 @@ def _error_entries(journals: Mapping[str, str]) -> Iterable[tuple[float, str, st
         for line in filter(None, map(_LINE.match, text.splitlines())):
             if _ERROR_PATTERN.search(line["message"]):
                 yield float(line["at"]), node, line["message"]
-
-
-def _format_timestamp(at: float) -> str:
-    return datetime.fromtimestamp(int(at), tz=UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
 from functools import partial
 
 from parsers.storage_cfg import Storage
@@ -19,7 +18,7 @@ from pvefleet.core.findings.ha import REMAINING_NODES_LOSE_QUORUM
 from pvefleet.core.findings.kind import PlaceholderValue
 from pvefleet.core.findings.output import SOURCE_NOT_RECORDED
 from pvefleet.core.findings.restore_tests import LAST_RESTORE_TEST_FAILED
-from pvefleet.core.formatting import duration, span
+from pvefleet.core.formatting import duration, span, utc_time
 from pvefleet.core.storage.types import is_sharing_unknown
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -354,7 +353,7 @@ def with_restore_test(row: GuestDrill, result: TrialResult | None) -> GuestDrill
     if result is None:
         return row
     test = RestoreTest(
-        at=f"{datetime.fromtimestamp(result.ended, UTC):%Y-%m-%dT%H:%M:%SZ}",
+        at=utc_time(result.ended),
         passed=result.outcome is TrialOutcome.PASSED,
         backup=result.archive,
         node=result.node,

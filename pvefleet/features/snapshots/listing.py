@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import UTC, datetime
 from functools import lru_cache
 from itertools import pairwise
 
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guests import BACKUP_SNAPSHOT_LEFT, SNAPSHOT_TREE_BROKEN, SNAPSHOTS_DATED_IN_FUTURE
+from pvefleet.core.formatting import utc_time
 from pvefleet.core.node_runtime.allow_list.lines import without_digits
 from pvefleet.features.guests.listing import match_guests
 from pvefleet.features.guests.selector import Selector
@@ -130,7 +130,7 @@ def taken_at(snapshot: GuestSnapshot) -> str | None:
     """Return the time of a snapshot in UTC ISO 8601, or None if its configuration has no valid time."""
     if snapshot.snaptime is None or snapshot.snaptime > _LAST_SECOND:
         return None
-    return datetime.fromtimestamp(snapshot.snaptime, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return utc_time(snapshot.snaptime)
 
 
 @lru_cache(maxsize=4096)

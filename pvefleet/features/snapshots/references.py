@@ -59,8 +59,8 @@ def deletion_blockers(cluster: Cluster, guest: Guest, names: Iterable[str]) -> D
 
 
 @cached_per_facts
-def _deletion_blockers(cluster: Cluster, guest: Guest, names: frozenset[str]) -> DeletionBlockers:
-    snapshots = [snapshot for snapshot in guest.conf.snapshots if snapshot.name in names] if guest.conf else []
+def _deletion_blockers(cluster: Cluster, guest: Guest, wanted: frozenset[str]) -> DeletionBlockers:
+    snapshots = [snapshot for snapshot in guest.conf.snapshots if snapshot.name in wanted] if guest.conf else []
     storages = cluster.storages.or_none
     # A guest's snapshots mostly refer to the same few disks, so each distinct option is evaluated only once.
     merged = GuestConf("", tuple({option for snapshot in snapshots for option in snapshot.options}), (), ())

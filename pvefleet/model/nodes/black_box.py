@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import UTC, datetime
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.agent import AGENT_VERSION_DIFFERS, BLACK_BOX_GUEST_STATES, BLACK_BOX_STALE
 from pvefleet.core.fingerprint import is_in_another_cluster, read_fingerprint
-from pvefleet.core.formatting import count, span
+from pvefleet.core.formatting import count, span, utc_time
 from pvefleet.core.release import VERSION
 from pvefleet.facts.agent.black_box import BLACK_BOX, LAST_SEEN, LastGuest, LastReplica, LastSeen
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -74,7 +73,7 @@ def agent_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 def _last_seen_finding(name: str, record: LastSeen, holder: NodeFacts) -> Finding:
     machine = holder.machine.or_none
-    when = f"{span(max(0.0, machine.clock - record.at))} ago" if machine else f"at {_format_timestamp(record.at)}"
+    when = f"{span(max(0.0, machine.clock - record.at))} ago" if machine else f"at {utc_time(record.at)}"
     running = sum(guest.state == "running" for guest in record.guests)
     guests = count(len(record.guests), "guest")
     message = f"{name} had {guests} ({running} running) {when}, according to the black box on {holder.name}"
@@ -92,8 +91,4 @@ def _describe_guest(guest: LastGuest) -> str:
 def _describe_replica(copy: LastReplica) -> str:
     if not copy.of:
         return f"no known replica on {copy.target}"
-    return f"replica on {copy.target} from {_format_timestamp(copy.of)}"
-
-
-def _format_timestamp(seconds: float) -> str:
-    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"
+    return f"replica on {copy.target} from {utc_time(copy.of)}"

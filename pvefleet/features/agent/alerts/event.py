@@ -7,12 +7,11 @@ import html
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from enum import StrEnum
 from typing import Any
 
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import one_line
+from pvefleet.core.formatting import one_line, utc_time
 
 _MAX_TEXT = 1900
 """Discord rejects more than 2,000 characters."""
@@ -77,8 +76,8 @@ def event_document(event: AlertEvent) -> dict[str, Any]:
         "state": event.state.value,
         "cluster": event.cluster,
         "node": event.node,
-        "at": _timestamp(event.at),
-        "since": _timestamp(event.since or event.at),
+        "at": utc_time(event.at),
+        "since": utc_time(event.since or event.at),
         "finding": {
             **_summary(finding),
             "evidence": [_shorten(line, _MAX_LINE) for line in abridged(finding.evidence, _MAX_ITEMS)],
@@ -102,7 +101,7 @@ def abridged(evidence: Sequence[str], max_lines: int) -> tuple[str, ...]:
 
 def _message(event: AlertEvent, evidence_lines: int) -> str:
     finding, related = event.finding, event.related[:_MAX_ITEMS]
-    lines = [f"{finding.code}, reported by {event.node} at {_timestamp(event.at)}".removeprefix(", ")]
+    lines = [f"{finding.code}, reported by {event.node} at {utc_time(event.at)}".removeprefix(", ")]
     if event.state not in (EventState.RESOLVED, EventState.TEST):
         lines += [f"  {_shorten(line, _MAX_EVIDENCE_LINE)}" for line in abridged(finding.evidence, evidence_lines)]
         vmids = {name for listed in (finding, *related) for name in listed.affected if name.isdecimal()}
@@ -132,7 +131,3 @@ def _shorten(text: str, length: int) -> str:
     """Return at most *length* characters of *text*, without control characters other than line breaks."""
     text = "\n".join(map(one_line, text.split("\n")))
     return text if len(text) <= length else f"{text[: length - 3]}..."
-
-
-def _timestamp(seconds: float) -> str:
-    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pvefleet.core.advice import Fix
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.output import SOURCE_UNREAD
-from pvefleet.core.formatting import count, listed
+from pvefleet.core.formatting import count, listed, utc_time
 from pvefleet.core.report import ClusterReport
 from pvefleet.facts.changes.document import NodeChanges
 from pvefleet.features.changes.differences import node_states
@@ -19,7 +19,6 @@ from pvefleet.features.diagnosis.changes.rows import (
     change_rows,
     difference_rows,
     last_healthy_time,
-    timestamp,
 )
 from pvefleet.features.diagnosis.sources.actions import ACTION_TASKS, UPDATES
 from pvefleet.features.reporting.fields import common_fields
@@ -99,8 +98,8 @@ def changes_report(
     run = latest_held_run(cluster)
     return ChangesReport(
         **common_fields(cluster, findings),
-        since=timestamp(start),
-        healthy_at=timestamp(healthy_at) if healthy_at else None,
+        since=utc_time(start),
+        healthy_at=utc_time(healthy_at) if healthy_at else None,
         status_problems=len(problems),
         is_default_period=since is None,
         changes=tuple(row for row in change_rows(states, actions, start) if row.node in ("", *selected)),
@@ -112,8 +111,8 @@ def changes_report(
 
 
 def _history_row(node: str, state: NodeChanges) -> HistoryRow:
-    recorded_since = timestamp(state.recorded_since) if state.recorded_since else None
-    return HistoryRow(node, recorded_since, tuple(map(timestamp, state.backups)))
+    recorded_since = utc_time(state.recorded_since) if state.recorded_since else None
+    return HistoryRow(node, recorded_since, tuple(map(utc_time, state.backups)))
 
 
 def _unread_findings(node: ClusterNode) -> Iterator[Finding]:
@@ -138,8 +137,8 @@ def _limits(states: Mapping[str, NodeChanges], start: float, *, has_siblings: bo
             "disabled units, and changes of the kernel, mounts and addresses."
         )
     if (recorded_since := max(state.recorded_since for state in states.values())) > start:
-        yield f"Most former values before {timestamp(recorded_since)}, when the agent's record starts."
+        yield f"Most former values before {utc_time(recorded_since)}, when the agent's record starts."
     if (kept_since := max(state.since for state in states.values())) > start:
-        yield f"Changes before {timestamp(kept_since)}."
+        yield f"Changes before {utc_time(kept_since)}."
     if not has_siblings:
         yield "Differences between nodes, because only one node was read."

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
 
+from pvefleet.core.formatting import utc_time
 from pvefleet.facts.changes.document import NodeChanges
 from pvefleet.facts.changes.items import ItemKind, Key, Transition, is_same
 from pvefleet.features.changes.describe import describe
@@ -76,11 +76,6 @@ class DifferenceRow:
     command: str = ""
 
 
-def timestamp(seconds: float) -> str:
-    """Return a time in the form that reports use, which sorts chronologically."""
-    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"
-
-
 def last_healthy_time(states: Mapping[str, NodeChanges]) -> float:
     """Return when any agent last saw a healthy cluster, or 0."""
     return max((state.healthy_at for state in states.values()), default=0.0)
@@ -117,7 +112,7 @@ def _row(change: Change) -> ChangeRow:
     transition, text = change.transition, describe(change, with_headings=True)
     if not transition.origin and transition.key.kind in (ItemKind.FILE, ItemKind.GUEST):
         text = replace(text, summary="modified")  # The report says once that former values are unknown.
-    times = timestamp(transition.earliest), timestamp(transition.latest)
+    times = utc_time(transition.earliest), utc_time(transition.latest)
     what = *transition.key, text.item, text.summary, text.lines
     return ChangeRow(change.node, *what, *times, transition.origin, command=text.command)
 

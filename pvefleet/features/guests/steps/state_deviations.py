@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from enum import IntEnum
 
+from pvefleet.core.formatting import utc_time
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.guests.tasks import GuestTask
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
@@ -219,7 +219,7 @@ class _Observer:
 
 
 def _quote(failure: _FinishedTask) -> str:
-    ended = datetime.fromtimestamp(failure.ended_at, tz=UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    ended = utc_time(failure.ended_at)
     return f"task {failure.task.type} failed on {failure.node} at {ended}: {', '.join(failure.task.errors)}"
 
 

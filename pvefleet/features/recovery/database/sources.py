@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from enum import StrEnum
 
+from pvefleet.core.formatting import utc_time
 from pvefleet.facts.database.tree_program import guest_owners
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.features.recovery.sources.database_check import DATABASE_CHECK, DatabaseBackup, DatabaseCopy
@@ -132,4 +132,4 @@ def _identities(node: ClusterNode, backup: DatabaseBackup, copy: DatabaseCopy) -
 def write_time(copy: DatabaseCopy) -> str:
     """Return the time of the last write to *copy* in UTC, or an empty string if it is unknown."""
     is_valid = 0 < copy.written_at < 1 << 32
-    return datetime.fromtimestamp(copy.written_at, UTC).strftime("%Y-%m-%dT%H:%M:%SZ") if is_valid else ""
+    return utc_time(copy.written_at) if is_valid else ""

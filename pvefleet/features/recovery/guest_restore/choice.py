@@ -18,6 +18,7 @@ from pvefleet.core.findings.guest_restore import (
     NODE_BACKUPS_UNLISTED,
 )
 from pvefleet.core.findings.restore_points import SECOND_STORAGE_FIX
+from pvefleet.core.formatting import utc_time
 from pvefleet.core.node_runtime.allow_list.lines import without_digits
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
@@ -29,7 +30,7 @@ from pvefleet.features.guests.backup.backups import job_coverage
 from pvefleet.features.guests.backup.restore_points import restore_points
 from pvefleet.features.guests.sources.archive_configs import ArchiveConfig, ArchiveDisk
 from pvefleet.features.guests.sources.backups import RESTORE_POINTS, KeyState, RestorePoint, Verification
-from pvefleet.features.recovery.guest_restore.options import RestoreOptions, format_time
+from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.model.cluster import Cluster
 
 READS = frozenset({GUESTS, GUEST_CONFIGS, BACKUP_JOBS, RESTORE_POINTS}) | hold.READS
@@ -245,8 +246,8 @@ def _no_backup_finding(cluster: Cluster, vmid: int, options: RestoreOptions) -> 
     if options.archive:
         cause = f"{options.archive} was not found among its backups"
     elif of_guest and options.before is not None:
-        oldest = format_time(of_guest[-1].taken)
-        cause += f" before {format_time(options.before)}; the oldest is from {oldest}"
+        oldest = utc_time(of_guest[-1].taken)
+        cause += f" before {utc_time(options.before)}; the oldest is from {oldest}"
     evidence = (
         *(gap.reason for gap in points.gaps),
         *(f"storage {storage} is disabled and was not searched" for storage in points.disabled),
@@ -293,7 +294,7 @@ def _unreadable_finding(
     else:
         fix = (
             pvefleet_step(
-                f"Restore the previous backup, from {format_time(previous)}", TaskCall("guest.restore {arguments}")
+                f"Restore the previous backup, from {utc_time(previous)}", TaskCall("guest.restore {arguments}")
             ),
         )
     return BACKUP_UNREADABLE.finding(str(point.vmid), message, fix=fix, arguments=arguments)

@@ -16,7 +16,7 @@ from pvefleet.core.findings.restore_points import (
     NEWEST_BACKUP_CORRUPT,
     SECOND_STORAGE_FIX,
 )
-from pvefleet.core.formatting import count, listed, named, selector_for
+from pvefleet.core.formatting import count, listed, named, selector_for, utc_time
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.backup.restore_points import ListingGap, RestorePoints, restore_points
 from pvefleet.features.guests.findings import has_unparsable_output, reading_findings, uncertain_match_findings
@@ -25,7 +25,6 @@ from pvefleet.features.guests.selector import Candidate, Selection, Selector, Se
 from pvefleet.features.guests.sources.archive_configs import ArchiveConfig
 from pvefleet.features.guests.sources.backups import UNKNOWN_FINGERPRINT, KeyState, RestorePoint, Verification
 from pvefleet.features.recovery.guest_restore.listing_report import GuestBackups, GuestBackupsReport, ListedBackup
-from pvefleet.features.recovery.guest_restore.options import format_time
 from pvefleet.features.reporting.fields import common_fields
 from pvefleet.model.cluster import Cluster
 
@@ -130,7 +129,7 @@ def _listed_backup(point: RestorePoint, now: int) -> ListedBackup:
     return ListedBackup(
         volid=point.volid,
         type=point.type,
-        taken_at=format_time(point.taken),
+        taken_at=utc_time(point.taken),
         age_seconds=max(now - point.taken, 0),
         size_bytes=point.size,
         storage=point.storage,

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from enum import StrEnum
 
+from pvefleet.core.formatting import utc_time
 from pvefleet.core.inventory import Standby
 from pvefleet.core.task_call import TaskCall
 
@@ -83,7 +83,7 @@ class RestoreOptions:
     def arguments_for(self, vmid: int, *, before: int | None = None, archive: str = "") -> tuple[str, ...]:
         """Return the arguments that restore one guest with these options, but from another backup."""
         values = {
-            "--before": "" if before is None else format_time(before),
+            "--before": "" if before is None else utc_time(before),
             "--archive": archive,
             "--to": self.to,
             "--storage": self.storage,
@@ -96,8 +96,3 @@ class RestoreOptions:
     def command_for(self, vmid: int, *, before: int) -> TaskCall:
         """Return the command line for :meth:`arguments_for`."""
         return TaskCall("guest.restore", *self.arguments_for(vmid, before=before))
-
-
-def format_time(seconds: int) -> str:
-    """Format a Unix time in a form that ``--before`` reads the same in every time zone."""
-    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

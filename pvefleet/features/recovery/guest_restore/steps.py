@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from pvefleet.core.findings.catalogue import kind_by_code
+from pvefleet.core.formatting import utc_time
 from pvefleet.engine import detached
 from pvefleet.engine.commands import Command, Queued
 from pvefleet.engine.lanes import Lane, Use
@@ -27,7 +28,7 @@ from pvefleet.features.guests.steps.guest_marks import is_not_locked_by_task
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.recovery.guest_restore import checks, takeover
 from pvefleet.features.recovery.guest_restore.choice import ChosenBackup
-from pvefleet.features.recovery.guest_restore.options import NAME, RestoreOptions, format_time
+from pvefleet.features.recovery.guest_restore.options import NAME, RestoreOptions
 from pvefleet.features.recovery.guest_restore.premise import Premise, RestoredGuest, WayBack
 from pvefleet.features.recovery.guest_restore.scripts import GuestCommands
 from pvefleet.model.cluster import Cluster
@@ -199,7 +200,7 @@ class _GuestSteps:
         advice = ""
         if backup.previous is not None:
             previous = self.commands.options.command_for(backup.listed_vmid, before=backup.taken)
-            advice = f"; {lead}restore the previous backup, from {format_time(backup.previous)}: {previous}"
+            advice = f"; {lead}restore the previous backup, from {utc_time(backup.previous)}: {previous}"
         task = self.commands.task
         return ActionStep(
             id=f"{action}/{guest.vmid}",

@@ -11,11 +11,12 @@ import pytest
 from pvefleet.core.errors import Refused
 from pvefleet.core.findings import guest_restore
 from pvefleet.core.findings.catalogue import kinds_in
+from pvefleet.core.formatting import utc_time
 from pvefleet.core.typed_time import parse_time
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.codec import decode, encode
 from pvefleet.features.recovery.guest_restore.native import native_commands
-from pvefleet.features.recovery.guest_restore.options import Start, format_time
+from pvefleet.features.recovery.guest_restore.options import Start
 from pvefleet.features.recovery.guest_restore.procedure import RestoreGuests
 from tests.support.drain_stage import make_empty_world
 from tests.support.fixes import fix_problem
@@ -158,7 +159,7 @@ def test_guest_restore_of_an_unreadable_backup_suggests_the_command_for_the_prev
 
     command = plan(world, "101", to="pve01").report.findings[0].commands[-1]
 
-    before = format_time(int(NOW) - 60)
+    before = utc_time(int(NOW) - 60)
     assert command.endswith(f"guest.restore 101 --before {before} --to pve01")
     assert (
         rows(plan(world, "101", before=parse_time("--before", before, now=NOW, default_zone=None).seconds))[
