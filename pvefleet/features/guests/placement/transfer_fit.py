@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pvefleet.core.advice import Effect, Fix, manual_step, native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.node import TRANSFERS_WOULD_FAIL
+from pvefleet.facts.demand import ask
 from pvefleet.facts.host.health import HOST_KEY
 from pvefleet.facts.observation import Problem, ProblemKind, Seen, polled
 from pvefleet.facts.pve.node_logins import (
@@ -83,6 +84,7 @@ def _pair_findings(cluster: Cluster, source: str, target: str, purpose: str) -> 
     here, there = cluster.responding_node(source), cluster.responding_node(target)
     if here is None or there is None or here is there:
         return
+    ask(HOST_KEY)
     if outdated_key := tuple(host_key_findings(there)):
         yield from outdated_key
     elif obstacle := next(transfer_obstacles(cluster, source, target, purpose), None):
