@@ -11,7 +11,7 @@ import pytest
 
 from parsers import guest_conf
 from pvefleet.facts import cluster
-from pvefleet.facts.base import BASE, QUORUM
+from pvefleet.facts.base import BASE, NO_BASE, QUORUM
 from pvefleet.facts.guests import marks as guest_marks
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.marks import GUEST_MARKS, GuestMarks
@@ -108,10 +108,10 @@ def test_guest_counts_as_syncing_only_while_the_process_in_its_replication_state
     assert read_marks(node).syncing.value == frozenset({100})
 
 
-def test_poll_of_only_guest_marks_and_tasks_omits_the_base_section() -> None:
-    assert cluster.script_for_sections(GUEST_MARKS, TASKS).sections == {GUEST_MARKS, TASKS}
-    assert BASE in cluster.script_for_sections(GUEST_MARKS, HA).sections
-    assert BASE in cluster.script_for_sections(TASKS).sections
+def test_poll_of_only_guest_marks_and_tasks_omits_the_base_section_on_request() -> None:
+    assert cluster.script_for_sections(NO_BASE, GUEST_MARKS, TASKS).sections == {NO_BASE, GUEST_MARKS, TASKS}
+    assert BASE in cluster.script_for_sections(NO_BASE, GUEST_MARKS, HA).sections
+    assert BASE in cluster.script_for_sections(GUEST_MARKS, TASKS).sections
 
 
 def test_quorum_section_replaces_the_base_section_and_runs_only_corosync_quorumtool() -> None:
@@ -124,7 +124,7 @@ def test_quorum_section_replaces_the_base_section_and_runs_only_corosync_quorumt
 
     world = World(2)
     world.vm(100, "pve01", "lock: backup\n")
-    (first, second) = world.facts(GUEST_MARKS).nodes
+    (first, second) = world.facts(NO_BASE, GUEST_MARKS).nodes
 
     assert first.pmxcfs.or_none is not None
     assert first.machine.or_none is None

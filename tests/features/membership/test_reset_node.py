@@ -157,4 +157,4 @@ def test_reset_step_runs_in_an_unsafe_state_only_if_its_gate_is_removed(tmp_path
 def test_reset_impact_states_which_configuration_is_deleted_from_the_node(tmp_path: Path) -> None:
     impact = plan_reset(make_reset_stage(tmp_path / "stage").process("one")).report.impact
 
-    assert impact[0] == f"the cluster, HA and replication configuration is deleted from {NODE}"
+    assert f"the cluster, HA and replication configuration is deleted from {NODE}" in impact

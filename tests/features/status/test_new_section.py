@@ -18,7 +18,6 @@ from pvefleet.core.findings.kind import Kind
 from pvefleet.engine.demands import missing_from, reads_of
 from pvefleet.facts.advice_needs import NEEDS
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guests.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.guests.room import STORAGE_STATES, STORAGES
 from pvefleet.facts.host.neighbors import NEIGHBORS
@@ -27,6 +26,7 @@ from pvefleet.facts.runs.storage import RUN_STORAGE
 from pvefleet.facts.section import ParsedSection, Section
 from pvefleet.facts.sources import Answers, Source
 from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
+from pvefleet.features.guests.sources.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.features.status import host_health_checks
 from pvefleet.features.status.check import all_checks, checked_sections
 from pvefleet.features.status.check_command import run_checks
