@@ -241,8 +241,11 @@ class ClusterFacts:
         return next((node for node in self.nodes if node.name == name and node.responded), None)
 
     def node_of(self, seen: Seen[Any]) -> NodeFacts | None:
-        """Return the node that has supplied the observation *seen*, or None for a cluster-wide observation."""
-        return next((node for node in self.nodes if any(own is seen for own in observations_in(node))), None)
+        """Return the node that has supplied the observation *seen*, or the one that it is derived from, if any."""
+        origin = seen.problem or seen
+        return next(
+            (node for node in self.nodes if any((own.problem or own) is origin for own in observations_in(node))), None
+        )
 
     def explain(self, error: Unread) -> str:
         """Return the message of *error* with the name of the node whose source is unread."""

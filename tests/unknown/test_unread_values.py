@@ -161,3 +161,11 @@ def test_a_node_is_not_stopped_while_it_is_unknown_which_storages_it_provides() 
     step = with_provider_gate(example_step(stops_node="pve01"), lambda reads: world.facts(*reads), ())
 
     assert "storage.cfg or the guest list could not be read" in first_unmet(step.gate, world.facts(REPLICATION)).why
+
+
+def test_a_check_names_the_node_also_if_its_answer_is_derived_from_the_source() -> None:
+    cluster = world_without("ha-files", "pve02").facts(HA)
+
+    verdict = first_unmet((lambda facts: facts.node("pve02").ha_files.map(bool).value,), cluster)
+
+    assert " on pve02 could not be read" in verdict.why

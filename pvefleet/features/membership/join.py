@@ -368,8 +368,8 @@ class JoinCluster(Procedure[JoinPremise]):
 
 
 def _newcomer(cluster: Cluster, candidate: Candidate, node: ClusterNode, members: Sequence[ClusterNode]) -> Newcomer:
-    keys = node.ssh_keys.or_none
-    if keys is None or not keys.user:
+    keys = node.ssh_keys.value
+    if not keys.user:
         raise Refused(
             f"root on {node.name} has no SSH key",
             hint=suggest(TaskCall("-H", node.name, "cluster.exec", "--", "pvecm", "updatecerts")),
