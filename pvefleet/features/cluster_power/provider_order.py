@@ -8,15 +8,11 @@ from functools import partial
 
 from pvefleet.core.formatting import listed
 from pvefleet.engine.steps import VerificationStep
-from pvefleet.facts.guests.replication import REPLICATION_CONFIG
-from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
 from pvefleet.features.guests.providers import current_providers, disk_storages, find_providers
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, unmet
 
-READS = frozenset({REPLICATION_CONFIG})
-SHUTDOWN_READS = READS | {TRANSFER_NETWORKS}
 _STORAGE_TIMEOUT = 600.0
 
 

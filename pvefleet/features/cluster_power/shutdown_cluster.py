@@ -34,7 +34,9 @@ from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.features.cluster_power import autostart, cluster_checks, cluster_steps, provider_order, shutdown_marker
@@ -54,10 +56,6 @@ from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.guests.identity import identity_of
-
-READS = frozenset(
-    {GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, BLACK_BOX, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS}
-).union(provider_order.SHUTDOWN_READS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +131,9 @@ class ShutdownCluster(Procedure[Premise]):
         next_task="cluster.start",
         edits_cluster_files=False,
     )
-    reads = READS
+    reads = ceph_steps.RECOVERY_READS.union(
+        {GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, BLACK_BOX, LAST_SHUTDOWN, REPLICATION_CONFIG, TRANSFER_NETWORKS}
+    )
 
     nodes: tuple[str, ...] = ()
     stop_rest: bool = False

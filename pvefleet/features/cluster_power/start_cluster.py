@@ -24,7 +24,7 @@ from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.engine.steps import ActionStep, Step, VerificationStep
 from pvefleet.facts.guests.marks import GUEST_MARKS
-from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, StartState
@@ -55,8 +55,8 @@ from pvefleet.model.guests.ownership import unanimous_owners
 from pvefleet.model.replicas import unsalvaged
 from pvefleet.model.runs.last_shutdown import marked_shutdown
 
-READS = frozenset({GUEST_MARKS, HA, TASKS, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS}).union(
-    owed.READS, unsalvaged.READS, provider_order.READS
+READS = (
+    owed.READS | unsalvaged.READS | ceph_steps.RECOVERY_READS | {GUEST_MARKS, TASKS, LAST_SHUTDOWN, REPLICATION_CONFIG}
 )
 _HA_START_TIMEOUT = 600.0
 _CEPH_TIMEOUT = 900.0

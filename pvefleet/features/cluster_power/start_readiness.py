@@ -8,7 +8,6 @@ from functools import partial
 from pvefleet.core.task_traits import traits_of
 from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
-from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import STORAGES
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
 from pvefleet.features.cluster_power import cluster_checks, start_cluster
@@ -21,7 +20,7 @@ from pvefleet.features.maintenance import ceph_steps
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, first_unmet, unmet
 
-READS = start_cluster.READS | {STORAGES, SEPARATE_STORAGES, REPLICATION, *was_running.SECTIONS}
+READS = start_cluster.READS | {STORAGES, SEPARATE_STORAGES, *was_running.SECTIONS}
 
 
 def is_ready(cluster: Cluster, start: StartCluster) -> Verdict:

@@ -21,6 +21,7 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.reports.runs import Details
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.features.corosync import change_checks, link_edit, link_findings, reconnect_checks
 from pvefleet.features.corosync import write_conf as writing
@@ -28,6 +29,7 @@ from pvefleet.features.corosync.conf_edit import next_version, with_version
 from pvefleet.features.corosync.link_edit import token_findings
 from pvefleet.features.corosync.link_findings import AddressProbe, LinkFacts, collect_link_facts
 from pvefleet.features.corosync.reconnect_steps import reconnect_premise, reconnect_steps
+from pvefleet.features.corosync.sources.database import DATABASE
 from pvefleet.features.ha import disarm_steps
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import is_split_without_quorum
@@ -109,7 +111,7 @@ class AddLink(_LinkChange):
     """
 
     name = "cluster.add-link"
-    reads = writing.READS | reconnect_checks.READS | {MACHINE_STATES}
+    reads = writing.READS | {DATABASE, GUESTS, MACHINE_STATES}
 
     addresses: Mapping[str, str]
     usual: Mapping[str, str] = field(default_factory=dict)

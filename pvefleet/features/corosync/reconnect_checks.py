@@ -9,8 +9,6 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.changes import LINK_CHANGE_WATCHDOG_ARMED, RECONNECTION_DISCARDS_CHANGES
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.corosync.compare import compare_report
 from pvefleet.features.corosync.sources.database import DATABASE
 from pvefleet.model import cluster_health
@@ -21,7 +19,6 @@ from pvefleet.model.quorum.config_consistency import running_config_version
 from pvefleet.model.quorum.expected_votes import configured_votes
 from pvefleet.model.verdict import MET, Verdict, unmet
 
-READS = frozenset({DATABASE, GUESTS, HA})
 _AWAIT_RESET = (
     remark("HA cannot be disarmed without quorum, and an armed watchdog resets {subject} within 60 seconds"),
     manual_step("Repeat the command after the reset, or accept the risk for {subject}"),

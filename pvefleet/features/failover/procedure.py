@@ -28,7 +28,9 @@ from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.demand import ask
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.mentions import MENTIONS
+from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.failover import data_loss, from_backup
 from pvefleet.features.failover import findings as failover_findings
@@ -41,7 +43,6 @@ from pvefleet.features.failover.refusal import refusal_advice
 from pvefleet.features.failover.start_steps import health_step, start_steps
 from pvefleet.features.failover.starts import start_notes
 from pvefleet.features.failover.takeover_steps import (
-    EVIDENCE_READS,
     Takeover,
     disable_jobs_step,
     enable_jobs_step,
@@ -117,7 +118,7 @@ class Failover(Procedure[Premise]):
         per_guest_codes=failover_findings.PER_GUEST_CODES,
         next_task="cluster.status",
     )
-    reads = REPLICA_READS | owed.READS | EVIDENCE_READS | {REPLICATION_CONFIG, ROOM, TASKS, MENTIONS, BLACK_BOX}
+    reads = REPLICA_READS | owed.READS | {HA, EVIDENCE, REPLICATION_CONFIG, ROOM, TASKS, MENTIONS, BLACK_BOX}
 
     wish: FailoverOptions
     off: tuple[tuple[str, str], ...] = ()

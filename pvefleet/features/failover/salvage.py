@@ -29,13 +29,9 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Revert, VerificationStep
 from pvefleet.engine.targets import Target
-from pvefleet.facts.agent.black_box import BLACK_BOX
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.failover.logical_volumes import check_paths, new_paths
 from pvefleet.features.guests import rescue
 from pvefleet.features.guests.listing import selector_scope
-from pvefleet.features.guests.old_volumes import READS as OLD_VOLUME_READS
 from pvefleet.features.guests.old_volumes import OldVolumes, old_volumes, volume_name
 from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.replicas.jobs import quorate_view, require_quorate_view
@@ -357,7 +353,7 @@ class Salvage(Procedure[Premise]):
 
     name = "guest.salvage"
     traits = Traits(is_rescue=True, stops_all=False, status_task="guest.list")
-    reads = frozenset({GUESTS, HA, BLACK_BOX, *OLD_VOLUME_READS, *REPLICA_READS})
+    reads = rescue.READS | REPLICA_READS
 
     node: str
     guests: str = "@all"

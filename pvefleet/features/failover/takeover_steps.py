@@ -18,8 +18,6 @@ from pvefleet.engine import attempts, expected_findings
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.steps import ActionStep, OnResume, Revert
 from pvefleet.engine.targets import Access, guest_targets, guests_of_jobs, resource_targets
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.runs.detached import FOLDER
 from pvefleet.features.failover import takeover_checks
 from pvefleet.features.failover.decision import Relocated
@@ -37,8 +35,6 @@ from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.runs import detached_tasks as detached_rules
 from pvefleet.model.verdict import Check
 
-EVIDENCE_READS = frozenset({HA, EVIDENCE})
-"""The sections needed to confirm that a node is down."""
 CONFIG_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
 """The directory in which a node keeps the configurations of each guest type."""
 _MOVE_SECONDS = 5.0

@@ -19,8 +19,6 @@ from pvefleet.features.ha.rules_command import add_rule
 from pvefleet.features.ha.what_if import Scenario, simulate_scenario
 from pvefleet.features.ha.what_if_report import WhatIfReport
 
-_READS = (HA, GUESTS, GUEST_CONFIGS, ROOM, TRANSFER_NETWORKS, NEIGHBORS)
-
 
 def run_what_if(fleet: Fleet, *, lost: str, drain: str, rule: str, request: RuleRequest) -> WhatIfReport:
     """Return the report of ``ha.what-if``. Raise UsageError if no scenario is specified."""
@@ -32,7 +30,8 @@ def run_what_if(fleet: Fleet, *, lost: str, drain: str, rule: str, request: Rule
     elif request != RuleRequest():
         raise UsageError("rule options require --add-rule", hint="pass --add-rule NAME, or omit the rule options")
     scenario = Scenario(_split_names(lost), _split_names(drain), rule, request)
-    cluster = fleet.facts(*_READS, *((REPLICATION, ZFS, BLACK_BOX) if lost else (REPLICATION_CONFIG,)))
+    more = (REPLICATION, ZFS, BLACK_BOX) if lost else (REPLICATION_CONFIG,)
+    cluster = fleet.facts(HA, GUESTS, GUEST_CONFIGS, ROOM, TRANSFER_NETWORKS, NEIGHBORS, *more)
     return simulate_scenario(cluster, scenario, forecast_failover)
 
 

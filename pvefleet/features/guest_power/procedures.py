@@ -23,15 +23,20 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.agent.black_box import BLACK_BOX
+from pvefleet.facts.base import QUORUM
 from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import HOST_RESOURCES
+from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.observation import ProblemKind, Seen, polled
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.guest_power import checks, other_site, provider_checks, steps
@@ -45,7 +50,7 @@ from pvefleet.features.guest_power.obstacles import (
 from pvefleet.features.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
 from pvefleet.features.guest_power.sources.instances import GUEST_INSTANCES
 from pvefleet.features.guests import owed, rescue, start_checks
-from pvefleet.features.guests.backup import hold, standby
+from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.backup.other_site import require_not_held
 from pvefleet.features.guests.backup.restore_tests import is_test_guest
 from pvefleet.features.guests.findings import outside_guest_findings, outside_owner_findings
@@ -61,7 +66,7 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.node import ClusterNode
 
-_READS = steps.READS | {GUEST_CONFIGS, HA, OWED_STARTS, BLACK_BOX, TRANSFER_NETWORKS}
+_READS = frozenset({QUORUM, GUESTS, TASKS, GUEST_TASKS, GUEST_CONFIGS, HA, OWED_STARTS, BLACK_BOX, TRANSFER_NETWORKS})
 _START_READS = frozenset({REPLICATION_CONFIG, LOCAL_VOLUMES, HOST_RESOURCES})
 
 
@@ -192,7 +197,9 @@ class ChangePower(Procedure[Premise]):
             return
         for guest in outcome.premise.guests:
             if is_lock_timeout(outcome.reasons.get(f"{self.action}/{guest.vmid}", "")):
-                for task in power_tasks.power_tasks(outcome.observe(power_tasks.READS), guest.node, guest.vmid):
+                for task in power_tasks.power_tasks(
+                    outcome.observe(frozenset({GUEST_CONFIGS, GUEST_TASKS})), guest.node, guest.vmid
+                ):
                     yield remark(f"{guest.short_label}: {task.description}")
                     yield native_step(f"wait for the task, or end it on {task.node}", task.end_command, node=task.node)
 
@@ -270,7 +277,7 @@ class _PowerOff(ChangePower):
     @property
     def reads(self) -> Reads:  # type: ignore[override]
         reads = (_READS if self.action is Action.STOP else ChangePower.reads) | {REPLICATION_CONFIG}
-        return reads | hold.READS if self.hold_for else reads
+        return reads | {HELD_GUESTS} if self.hold_for else reads
 
     @property
     def allowed_in_split_brain(self) -> bool:
@@ -356,7 +363,7 @@ class ResumeGuests(ChangePower):
 
     name = "guest.resume"
     action: ClassVar[Action] = Action.RESUME
-    reads = ChangePower.reads | hold.READS
+    reads = ChangePower.reads | {HELD_GUESTS}
 
     def premise(self, cluster: Cluster) -> Premise:
         premise = ChangePower.premise(self, cluster)

@@ -16,9 +16,6 @@ from pvefleet.engine.lanes import Lane, Use
 from pvefleet.engine.steps import ActionOptions, ActionStep, Revert, VerificationStep, blocked_step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import QUORUM
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.tasks import GUEST_TASKS
-from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.guest_power import checks
 from pvefleet.features.guest_power.other_site import with_release
 from pvefleet.features.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
@@ -34,7 +31,6 @@ from pvefleet.model import cluster_health
 from pvefleet.model.runs import detached_tasks
 from pvefleet.model.verdict import Check
 
-READS = frozenset({QUORUM, GUESTS, TASKS, GUEST_TASKS})
 _GATE_TIMEOUT = 30.0
 """Seconds. The nodes briefly disagree about the guests' owners while any guest is created or migrated."""
 _HA_GATE_TIMEOUT = 180.0

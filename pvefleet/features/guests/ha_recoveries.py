@@ -7,15 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pvefleet.facts.pve.ha import HA_RECOVERIES
 from pvefleet.features.guests import owed
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.node_selection import NodeLoads, balancing_nodes, placement_constraints
 from pvefleet.model.ha.possible_moves import moves_when_armed
 from pvefleet.model.ha.state import HaModel
 from pvefleet.model.replicas.volumes import local_disks
-
-READS = frozenset({HA_RECOVERIES})
 
 
 def recovered_guests(cluster: Cluster) -> Iterator[tuple[int, str]]:

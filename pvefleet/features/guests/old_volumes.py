@@ -16,10 +16,6 @@ from parsers.storage_cfg import Storage
 from pvefleet.core.formatting import listed
 from pvefleet.core.storage.naming import base_name, format_of
 from pvefleet.core.storage.types import Backend, backend_of, is_local, is_local_zfs
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests import owed
 from pvefleet.features.guests.placement.volume_fit import has_volume
 from pvefleet.model.advice.advice_facts import with_advice_facts
@@ -28,8 +24,6 @@ from pvefleet.model.replicas.jobs import ReplicationView
 from pvefleet.model.replicas.target_only import pool_of
 from pvefleet.model.replicas.unsalvaged import job_to
 from pvefleet.model.replicas.volumes import dataset_of, first_volume, is_volume, refers_to
-
-READS = owed.READS | {LOCAL_VOLUMES, ZFS, REPLICATION, GUEST_CONFIGS}
 
 
 @dataclass(frozen=True, slots=True)

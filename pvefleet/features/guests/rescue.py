@@ -20,6 +20,7 @@ from pvefleet.core.formatting import selector_for
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.guests.unsynced_replicas import unsynced_replicas
+from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.guests import ha_recoveries, old_volumes, owed
 from pvefleet.features.guests.replicas.lost_disks import guests_without_disks
 from pvefleet.features.guests.replicas.state import replication_time_of
@@ -35,7 +36,7 @@ from pvefleet.model.replicas.unreplicated import disable_command, displaced_gues
 if TYPE_CHECKING:
     from pvefleet.engine.outcome import Outcome
 
-READS = old_volumes.READS | unsalvaged.READS | {BLACK_BOX}
+READS = owed.READS | unsalvaged.READS | {LOCAL_VOLUMES, BLACK_BOX}
 """With fewer sections, fewer rescues are recognized, and unreplicated data is assumed wherever it is possible."""
 
 

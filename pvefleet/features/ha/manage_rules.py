@@ -40,7 +40,6 @@ from pvefleet.model.ha.state import HaModel
 
 _P = TypeVar("_P")
 _MAX_RULES = 4
-READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION, ROOM, TRANSFER_NETWORKS})
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +64,7 @@ class Premise:
 class ManagePlacement(Procedure[_P]):
     """The base class of procedures that change one HA rule or group, and so may move guests."""
 
-    reads = READS | {ZFS, BANDWIDTH_LIMITS}
+    reads = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION, ROOM, TRANSFER_NETWORKS, ZFS, BANDWIDTH_LIMITS})
     verb: ClassVar[str]
 
     @property

@@ -21,7 +21,6 @@ from pvefleet.engine.reports.runs import Details
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.maintenance import node_steps, stop_steps, unplanned_guests
 from pvefleet.features.maintenance.drain_plan import (
-    PLAN_READS,
     DrainPlan,
     drain_findings,
     drain_impact,
@@ -31,6 +30,7 @@ from pvefleet.features.maintenance.drain_plan import (
 )
 from pvefleet.features.maintenance.guest_verdicts import guest_verdicts
 from pvefleet.features.maintenance.options import DrainOptions
+from pvefleet.features.migration.destination import PLAN_READS
 from pvefleet.features.migration.migrate_and_failback import migration_row
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import Check

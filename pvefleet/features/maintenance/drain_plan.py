@@ -29,7 +29,6 @@ from pvefleet.features.maintenance import provider_checks
 from pvefleet.features.maintenance.checks import crm_stays_idle
 from pvefleet.features.maintenance.guest_verdicts import GuestVerdicts, Medium, StoppedGuest, guest_verdicts
 from pvefleet.features.maintenance.options import DrainOptions
-from pvefleet.features.migration import destination
 from pvefleet.features.migration.destination import Migration
 from pvefleet.features.migration.guest_remedies import remedies
 from pvefleet.model.cluster import Cluster
@@ -39,7 +38,6 @@ from pvefleet.model.ha.node_selection import placement_constraints
 from pvefleet.model.ha.state import HaModel
 from pvefleet.model.verdict import MET, Verdict, blocked, unmet
 
-READS, PLAN_READS = destination.READS, destination.PLAN_READS
 _MAX_NAMED = 5
 Judge = Callable[[DrainOptions], Mapping[str, GuestVerdicts]]
 """Returns the verdicts for each node of a run, as they would be with the given options."""

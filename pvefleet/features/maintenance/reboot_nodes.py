@@ -44,7 +44,6 @@ from pvefleet.features.maintenance import (
 )
 from pvefleet.features.maintenance.ceph_steps import CephBefore
 from pvefleet.features.maintenance.drain_plan import (
-    PLAN_READS,
     DrainPlan,
     can_be_drained,
     drain_impact,
@@ -55,6 +54,7 @@ from pvefleet.features.maintenance.drain_plan import (
 )
 from pvefleet.features.maintenance.guest_verdicts import GuestVerdicts
 from pvefleet.features.maintenance.options import DrainOptions
+from pvefleet.features.migration.destination import PLAN_READS
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes import next_boot

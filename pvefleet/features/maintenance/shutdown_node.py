@@ -20,12 +20,8 @@ from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.maintenance import ceph_steps, checks, node_outage, node_steps, stop_steps, unplanned_guests
 from pvefleet.features.maintenance.drain_node import EmptyNode
-from pvefleet.features.maintenance.drain_plan import (
-    PLAN_READS,
-    DrainPlan,
-    drain_impact,
-    stalled_guests,
-)
+from pvefleet.features.maintenance.drain_plan import DrainPlan, drain_impact, stalled_guests
+from pvefleet.features.migration.destination import PLAN_READS
 from pvefleet.model import cluster_health
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster

@@ -20,7 +20,6 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.engine.steps import Step, VerificationStep, blocked_step
-from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.features.guests.backup.other_site import site_held_for
 from pvefleet.features.guests.placement.fit import doubt_findings
 from pvefleet.features.guests.placement.transfer_fit import transfer_findings
@@ -35,10 +34,10 @@ from pvefleet.features.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.ha.suspended_rules import SuspendedRule, marked_rules
 from pvefleet.features.maintenance import ceph_steps, checks, node_steps, rule_steps, stop_steps
-from pvefleet.features.maintenance.drain_plan import PLAN_READS, fails_back
+from pvefleet.features.maintenance.drain_plan import fails_back
 from pvefleet.features.maintenance.guest_verdicts import StoppedGuest
 from pvefleet.features.migration import migrate_and_failback
-from pvefleet.features.migration.destination import Migration, MigrationMode
+from pvefleet.features.migration.destination import PLAN_READS, Migration, MigrationMode
 from pvefleet.features.migration.migrate_and_failback import Migrate, migration_row
 from pvefleet.features.migration.plan import MigrationPlan, migration_plan
 from pvefleet.model.cluster import Cluster
@@ -106,7 +105,7 @@ class Undrain(Procedure[UndrainPlan]):
     """
 
     name = "node.undrain"
-    reads = PLAN_READS | ceph_steps.RECOVERY_READS | {HELD_GUESTS}
+    reads = PLAN_READS | ceph_steps.RECOVERY_READS
     traits = Traits(depends_on=("version",), stops_all=False)
 
     node: str

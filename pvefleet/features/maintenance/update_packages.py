@@ -27,8 +27,7 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.steps import ActionStep, Diagnosis
 from pvefleet.engine.transfer_watch import migrations_from
-from pvefleet.facts.host.upgrade import UPGRADE as UPGRADE_SECTION
-from pvefleet.facts.runs.detached import FOLDER, TASKS
+from pvefleet.facts.runs.detached import FOLDER
 from pvefleet.features.maintenance.sources.packages import (
     BEFORE_UPGRADE,
     LIST_VERSIONS,
@@ -43,7 +42,6 @@ from pvefleet.model.node import ClusterNode
 from pvefleet.model.runs import detached_tasks
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
 
-READS = frozenset({PACKAGES, TASKS, UPGRADE_SECTION})
 LISTS, UPGRADE = "package-lists", "upgrade"
 """The names of the tasks."""
 _LISTS_SECONDS = 600.0

@@ -13,8 +13,6 @@ from pvefleet.core.findings.preflight import GUESTS_UNDER_SAME_NODE_NAME
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.storage.types import is_sharing_unknown
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.features.guests.needs import needs_from_config
 from pvefleet.features.guests.replicas.lost_disks import datasets_of_guest, guests_without_disks
 from pvefleet.features.guests.storages import volumes_of
@@ -27,9 +25,6 @@ from pvefleet.model.nodes.standing import cluster_conf
 from pvefleet.model.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool, unavailable_pool
 from pvefleet.model.replicas.unreplicated import displaced_guests, overwrite_cause
 from pvefleet.model.replicas.volumes import dataset_of, local_disks
-
-DISK_SECTIONS = (GUEST_CONFIGS, REPLICATION)
-"""The sections without which the disks of inherited guests are reported as not checked."""
 
 _JOIN_COMMAND = TaskCall("-H {subject} cluster.join {arguments}")
 _JOIN = (

@@ -28,6 +28,8 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.quorum.preflight import PREFLIGHT
@@ -42,7 +44,7 @@ from pvefleet.features.membership.delnode import (
     clear_stale_entry_step,
     delnode_step,
 )
-from pvefleet.features.membership.former_guests import DISK_SECTIONS, inherited_guests
+from pvefleet.features.membership.former_guests import inherited_guests
 from pvefleet.features.membership.join_checks import JOIN_TASK
 from pvefleet.features.membership.join_premise import InheritedGuests, JoinPremise, Newcomer
 from pvefleet.features.membership.join_scripts import key_without_comment, member_options
@@ -81,7 +83,7 @@ class JoinCluster(Procedure[JoinPremise]):
     """
 
     name = "cluster.join"
-    reads = frozenset({PREFLIGHT, TASKS, HA, TRANSFER_NETWORKS, *DISK_SECTIONS})
+    reads = frozenset({PREFLIGHT, TASKS, HA, TRANSFER_NETWORKS, GUEST_CONFIGS, REPLICATION})
     traits = Traits(depends_on=("preflight.authkey",), keeps_backup=True, next_task="cluster.status")
 
     joiners: tuple[Candidate, ...]

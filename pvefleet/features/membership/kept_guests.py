@@ -8,14 +8,11 @@ from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.guests.machine_states import is_onboot
-from pvefleet.facts.section import Reads
 from pvefleet.features.guests.backup import standby
-from pvefleet.features.guests.comparison.compare import INSTANCE_READS, compare_instances
+from pvefleet.features.guests.comparison.compare import compare_instances
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.outside import guest_identifiers
 from pvefleet.model.guests.ownership import guest_list_of, guests_on
-
-READS: Reads = INSTANCE_READS | standby.READS
 
 
 def other_instances(cluster: Cluster, name: str) -> Mapping[int, str]:

@@ -9,13 +9,14 @@ from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import node_key
 from pvefleet.core.report import SuiteTest
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.features.membership import connectivity
 from pvefleet.features.membership.candidates import founder_first, select_candidates, with_default_link
 from pvefleet.features.membership.connectivity import select_participants, supplement_from_facts
-from pvefleet.features.membership.former_guests import DISK_SECTIONS
 from pvefleet.features.membership.preflight_records import Candidate, Pairs, PreflightReport
 from pvefleet.features.membership.preflight_report import preflight_report
 from pvefleet.model.cluster import Cluster
@@ -25,7 +26,7 @@ from pvefleet.model.nodes.standing import Standing, cluster_conf, restrict_to_no
 def preflight(fleet: Fleet, *, to: str, addresses: Sequence[str], suite: bool) -> PreflightReport:
     """Return the pre-check report for joining the targets to their cluster; without ``-H``, for all non-members."""
     require_cluster(fleet, to)
-    cluster = fleet.facts(PREFLIGHT, HA, TRANSFER_NETWORKS, *DISK_SECTIONS)
+    cluster = fleet.facts(PREFLIGHT, HA, TRANSFER_NETWORKS, GUEST_CONFIGS, REPLICATION)
     selected = [
         entry for entry in fleet.targets if fleet.named or cluster.standing_of(entry.name) is not Standing.MEMBER
     ]

@@ -27,7 +27,6 @@ from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Revert, Step
-from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.mentions import MENTIONS
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.features.guests.provider_findings import planned_storage_findings, running_dependents
@@ -36,7 +35,7 @@ from pvefleet.features.guests.replicas import last_copy
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.maintenance.checks import ha_guests_have_left
-from pvefleet.features.maintenance.drain_plan import READS, drain_findings, drain_impact, plan_drain
+from pvefleet.features.maintenance.drain_plan import drain_findings, drain_impact, plan_drain
 from pvefleet.features.maintenance.guest_verdicts import guest_verdicts
 from pvefleet.features.maintenance.node_outage import power_off
 from pvefleet.features.membership import removal, remove_findings
@@ -51,6 +50,7 @@ from pvefleet.features.membership.remove_drain import (
     reversed_job_groups,
 )
 from pvefleet.features.membership.remove_premise import RemovePremise, deferred_qdevice_note
+from pvefleet.features.migration.destination import READS
 from pvefleet.features.migration.migrate_and_failback import migration_row
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum import expected_votes as expected
@@ -78,7 +78,7 @@ class RemoveNode(Procedure[RemovePremise]):
     """
 
     name = "cluster.remove"
-    reads = READS | {HA, EVIDENCE, MENTIONS}
+    reads = READS | {EVIDENCE, MENTIONS}
     traits = Traits(keeps_backup=True, next_task="cluster.status", step_guard=with_provider_gate)
 
     nodes: tuple[str, ...]

@@ -28,10 +28,12 @@ from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import STALL_SECONDS, migrations_from
+from pvefleet.facts.guests.tasks import GUEST_TASKS
+from pvefleet.facts.pve.ha import HA_RECOVERIES
 from pvefleet.features.failover import from_replica
 from pvefleet.features.failover.data_loss import worst_loss
 from pvefleet.features.failover.from_replica import ReplicaRecovery
-from pvefleet.features.guests import ha_recoveries, owed, rescue
+from pvefleet.features.guests import owed, rescue
 from pvefleet.features.guests.owed_steps import forget_failover_step
 from pvefleet.features.guests.placement.prerequisites import migration_doubts
 from pvefleet.features.guests.placement.replica_fit import (
@@ -138,7 +140,7 @@ def _guest_labels(premise: Premise) -> list[str]:
 class _MigrationProcedure(Procedure[Premise]):
     """The base of the three migration procedures. *to* is the target node, and *guests* is the selector."""
 
-    reads = PLAN_READS | power_tasks.READS
+    reads = PLAN_READS | {GUEST_TASKS}
     traits = Traits(
         stops_all=False,
         status_task="guest.list",
@@ -467,7 +469,7 @@ class Failback(_MigrationProcedure):
     """Migrate guests back to a node that has returned."""
 
     name = "guest.failback"
-    reads = _MigrationProcedure.reads | owed.READS | ha_recoveries.READS
+    reads = _MigrationProcedure.reads | owed.READS | {HA_RECOVERIES}
     traits = replace(_MigrationProcedure.traits, depends_on=("replication.states",), next_task="replication.status")
     mode: ClassVar[MigrationMode] = MigrationMode.FAILBACK
     nothing_to_move: ClassVar[str] = (

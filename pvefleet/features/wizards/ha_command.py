@@ -7,6 +7,14 @@ from dataclasses import replace
 from pvefleet.cli.change import ChangeOptions, run_change
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import ExitCode
+from pvefleet.facts.base import QUORUM
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.corosync import COROSYNC
 from pvefleet.features.wizards import ha_checks, ha_plan
 from pvefleet.features.wizards.command import confirm_and_run, read_answers, wizard_language
 from pvefleet.features.wizards.ha_questions_view import HaPrompter
@@ -24,7 +32,7 @@ def wizard(fleet: Fleet, *, answers: str, language: str, options: ChangeOptions)
     """
     voice = HaPrompter(wizard_language(fleet, language))
     given = read_answers(fleet, answers, HaAnswers, example='guests = "104,105"')
-    cluster = fleet.facts(*ha_plan.READS)
+    cluster = fleet.facts(QUORUM, COROSYNC, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM, HELD_GUESTS)
     report = _planned(cluster, given or _ask(cluster, voice), voice.language)
     report = replace(report, without_bmc=tuple(entry.name for entry in fleet.entries if entry.bmc is None))
     return confirm_and_run(

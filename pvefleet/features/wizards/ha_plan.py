@@ -9,14 +9,6 @@ from typing import Any
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.procedure import Procedure
-from pvefleet.facts.base import QUORUM
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.held import HELD_GUESTS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.replication import REPLICATION_CONFIG
-from pvefleet.facts.guests.room import ROOM
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.quorum.corosync import COROSYNC
 from pvefleet.features.guests.listing import match_guests
 from pvefleet.features.guests.selector import parse
 from pvefleet.features.ha import resources_command, rules_command
@@ -36,7 +28,6 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.ha.state import HaModel
 
-READS = (QUORUM, COROSYNC, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM, HELD_GUESTS)
 POLICIES = ("conditional", "freeze", "failover", "migrate")
 """The HA shutdown policies, which decide what happens to a node's guests on a shutdown or reboot."""
 _MAX_IDS_IN_NAME = 3

@@ -10,7 +10,7 @@ from pvefleet.engine.reports.runs import RunState
 from pvefleet.features.cluster_power import start_readiness
 from pvefleet.features.cluster_power.emergency.procedure import EmergencyShutdown, plan_emergency
 from pvefleet.features.cluster_power.provider_order import wait_for_storages_step, with_provider_levels
-from pvefleet.features.cluster_power.shutdown_cluster import READS
+from pvefleet.features.cluster_power.shutdown_cluster import ShutdownCluster
 from pvefleet.features.cluster_power.start_cluster import StartCluster
 from pvefleet.features.cluster_power.startup_order import ClusterGuest, group_name, start_groups
 from tests.support.drain_stage import SHARED_DISK_CONF
@@ -64,7 +64,7 @@ def test_provider_starts_before_the_provider_that_has_a_disk_on_its_storage() ->
     world.storage_cfg += "\npbs: backup\n\tserver 192.0.2.50\n\tcontent backup\n"
     world.vm(140, "pve01", f"{SHARED_DISK_CONF.format(140)}ipconfig0: ip=192.0.2.50/24\n", status="running")
 
-    guests = with_provider_levels(world.facts(*READS), (*GUESTS, ClusterGuest(140, "qemu", "pve01")))
+    guests = with_provider_levels(world.facts(*ShutdownCluster.reads), (*GUESTS, ClusterGuest(140, "qemu", "pve01")))
 
     assert [[guest.vmid for guest in group.guests] for group in start_groups(guests)] == [[150], [140], [100]]
 
@@ -74,7 +74,7 @@ def test_guests_of_an_older_journal_keep_their_step_ids() -> None:
 
 
 def test_node_that_serves_a_storage_is_powered_off_last() -> None:
-    facts = serve_nas_from_pve02(make_site_world()).facts(*READS)
+    facts = serve_nas_from_pve02(make_site_world()).facts(*ShutdownCluster.reads)
 
     assert SHUTDOWN.premise(facts).turns == (("pve01", "pve03"), ("pve02",))
 

@@ -18,8 +18,8 @@ from pvefleet.features.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.features.ha.resource_steps import settings_of
 from pvefleet.features.maintenance import checks, stop_steps
 from pvefleet.features.maintenance.drain_node import Drain
-from pvefleet.features.maintenance.drain_plan import READS
 from pvefleet.features.maintenance.guest_verdicts import StoppedGuest
+from pvefleet.features.migration.destination import READS
 from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_world, make_empty_world, with_storages
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage

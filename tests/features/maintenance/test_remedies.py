@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.core.finding import Finding
-from pvefleet.features.maintenance.drain_plan import READS, drain_findings
+from pvefleet.features.maintenance.drain_plan import drain_findings
 from pvefleet.features.maintenance.options import DrainOptions
+from pvefleet.features.migration.destination import READS
 from pvefleet.features.migration.guest_remedies import migration_hint
 from pvefleet.features.migration.ha_migrate import MigrateGuest
 from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_world

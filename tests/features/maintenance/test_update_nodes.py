@@ -10,9 +10,12 @@ import pytest
 from parsers.apt_get_s import PackageChange
 from pvefleet.engine import runs
 from pvefleet.engine.reports.runs import RunState
+from pvefleet.facts.host.upgrade import UPGRADE
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.ha.recover import RecoverGuest
 from pvefleet.features.maintenance import node_outage, update_packages
 from pvefleet.features.maintenance.reboot_nodes import Reboot
+from pvefleet.features.maintenance.sources.packages import PACKAGES
 from pvefleet.features.maintenance.update_nodes import Update
 from tests.support import kill_sweep
 from tests.support.in_memory.process import Process
@@ -63,7 +66,7 @@ def test_a_running_upgrade_shows_its_progress_instead_of_partially_installed_pac
     overrides = stage.world["pve02"].overrides
     overrides["packages"] = (0, "half pve-manager\n", "")
     overrides["detached-tasks"] = (0, "task upgrade\nunit active\nsaid Unpacking pve-manager\n", "")
-    facts = stage.process("one").run_context().observe(update_packages.READS)
+    facts = stage.process("one").run_context().observe(frozenset({PACKAGES, TASKS, UPGRADE}))
 
     assert update_packages.is_upgraded(facts, node="pve02", number=2).why == "pve02: Unpacking pve-manager"
 

@@ -31,7 +31,6 @@ from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, VerificationStep
 from pvefleet.facts.agent.black_box import BLACK_BOX
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.runs.held_run import RUNS
@@ -102,7 +101,7 @@ class EmergencyShutdown(Procedure[Premise]):
     """
 
     name = PROCEDURE
-    reads = PROVIDER_READS | {GUESTS, GUEST_MARKS, HA, RUNS, CEPH, BLACK_BOX}
+    reads = PROVIDER_READS | {GUEST_MARKS, HA, RUNS, CEPH, BLACK_BOX}
     traits = Traits(members_only=True, next_task="cluster.start")
 
     nodes: tuple[str, ...] = ()

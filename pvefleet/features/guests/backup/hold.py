@@ -19,7 +19,7 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.consequences import Consequences, ResourceUpdate
 from pvefleet.engine.steps import ActionOptions, ActionStep, OnResume
 from pvefleet.engine.targets import guest_targets
-from pvefleet.facts.guests.held import HELD_GUESTS, RECORD, HeldGuest
+from pvefleet.facts.guests.held import RECORD, HeldGuest
 from pvefleet.features.guests.backup.hold_program import LOCKS
 from pvefleet.features.guests.owed import ended_holds
 from pvefleet.features.guests.placement.replica_fit import reenabling_loses_no_data
@@ -29,7 +29,6 @@ from pvefleet.model.cluster_health import is_pmxcfs_writable
 from pvefleet.model.ha.state import is_natively_disarmed
 from pvefleet.model.verdict import MET, Check, Verdict, unmet
 
-READS = frozenset({HELD_GUESTS})
 KEEP_HA = "ha"
 """In the *keep* of a release: leave the HA resource ``ignored``."""
 _COMMAND_TIMEOUT = 110.0

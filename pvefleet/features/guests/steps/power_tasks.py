@@ -13,12 +13,9 @@ from dataclasses import dataclass
 
 from pvefleet.core.advice import Fix, native_step
 from pvefleet.core.formatting import span
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 
-READS = frozenset({GUEST_CONFIGS, GUEST_TASKS})
 _TYPE = re.compile(r"(?:qm|vz)(start|stop|shutdown|reboot)")
 
 

@@ -22,8 +22,6 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.verdict import MET, Verdict, unmet
 
-READS = providers.READS | {HA}
-
 
 def with_provider_gate(step: ActionStep, observe: Callable[[Reads], Cluster], accepted: Collection[str]) -> ActionStep:
     """Return *step* with the gate if it stops a provider. Other steps need no further facts."""
@@ -34,7 +32,7 @@ def with_provider_gate(step: ActionStep, observe: Callable[[Reads], Cluster], ac
     }
     if not (vmids or step.stops_node):
         return step
-    cluster = observe(READS)
+    cluster = observe(providers.READS | {HA})
     found = providers.current_providers(cluster)
     # A guest must stay stoppable without /etc/pve, but a node waits until it is known what it provides.
     may_provide = bool(step.stops_node) and not cluster.storages.is_read

@@ -21,7 +21,7 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.features.guests.backup import standby
-from pvefleet.features.guests.comparison.compare import INSTANCE_READS, compare_instances
+from pvefleet.features.guests.comparison.compare import compare_instances
 from pvefleet.features.guests.comparison.model import Difference, Instance
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.pending_imports import blocking_import_findings
@@ -75,7 +75,7 @@ class ReleasedStarts:
         if not self._gaining(cluster):
             return Reads()
         if _has_sections(cluster) and self._starts(cluster):
-            return READS | INSTANCE_READS | standby.READS
+            return READS | standby.READS
         return READS
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:

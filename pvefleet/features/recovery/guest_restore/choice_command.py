@@ -10,6 +10,9 @@ from functools import partial
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import UsageError
 from pvefleet.core.formatting import count
+from pvefleet.facts.agent.boot_records import TASK_HISTORY
+from pvefleet.facts.backup.takeovers import TAKEOVERS
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.guests.backup.other_site import unknown_site_finding
 from pvefleet.features.guests.selector import named_vmids, parse
 from pvefleet.features.recovery.guest_restore import earlier_takeovers
@@ -43,7 +46,7 @@ def find_backups(
         reading = start_in_background(partial(read_source_guests, fleet, source))
     named = named_vmids(parse(options.guests)) or set(map(int, _SNAPSHOT_OWNER.findall(options.archive)))
     is_takeover = source is not None and not for_test
-    reads = READS | earlier_takeovers.READS if is_takeover else READS
+    reads = READS | {TAKEOVERS, TASKS, TASK_HISTORY} if is_takeover else READS
     cluster = read_restore_points(fleet, () if for_test else named, *reads)
     source_guests = reading() if reading else None
     is_unknown = source is not None and source.source not in fleet.other_cluster_names

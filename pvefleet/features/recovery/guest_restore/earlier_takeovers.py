@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from pvefleet.core.inventory import Standby
-from pvefleet.facts.agent.boot_records import TASK_HISTORY
-from pvefleet.facts.backup.takeovers import TAKEOVERS, Takeover
-from pvefleet.facts.runs.detached import TASKS
+from pvefleet.facts.backup.takeovers import Takeover
 from pvefleet.features.guests.backup import other_site
 from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.selector import named_vmids, parse
@@ -14,8 +12,6 @@ from pvefleet.features.recovery.guest_restore.choice import ChosenBackup, points
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-
-READS = frozenset({TAKEOVERS, TASKS, TASK_HISTORY})
 
 
 def _is_restored_and_held(cluster: Cluster, guest: Guest, record: Takeover) -> bool:

@@ -23,21 +23,19 @@ from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.backup.takeovers import TAKEOVERS
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.failover.starts import all_labels
-from pvefleet.features.failover.takeover_steps import EVIDENCE_READS
 from pvefleet.features.guests import owed
-from pvefleet.features.guests.backup import hold, standby
+from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.comparison import compare
 from pvefleet.features.guests.comparison.findings import data_finding
 from pvefleet.features.guests.sources.bandwidth import BANDWIDTH_LIMITS
@@ -59,12 +57,9 @@ from pvefleet.model.membership import unresponsive_members
 from pvefleet.model.unread_sources import plan_timeout_findings
 
 CONFIRMATION = "reset to backup"
-_READS = (
-    EVIDENCE_READS
-    | hold.READS
-    | owed.READS
-    | {GUESTS, GUEST_CONFIGS, REPLICATION, REPLICATION_CONFIG, ZFS, ROOM, SEPARATE_STORAGES, TASKS, BACKUP_JOBS}
-    | {VMID_RULES, TAKEOVERS, BANDWIDTH_LIMITS, MAPPED_DEVICES, FULL_CEPH_POOLS, GUEST_TASKS}
+_READS = owed.READS.union(
+    {HA, EVIDENCE, REPLICATION, REPLICATION_CONFIG, ZFS, ROOM, SEPARATE_STORAGES, TASKS, BACKUP_JOBS},
+    {VMID_RULES, TAKEOVERS, BANDWIDTH_LIMITS, MAPPED_DEVICES, FULL_CEPH_POOLS, GUEST_TASKS},
 )
 _SOURCES = ("zfs.datasets", "zfs.snapshots")
 

@@ -18,14 +18,15 @@ from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.steps import blocked_step
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
 from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.features.guests.backup import hold
 from pvefleet.features.guests.sources.full_ceph_pools import FULL_CEPH_POOLS
-from pvefleet.features.guests.sources.trials import RESTORE_TESTS, TrialOutcome, TrialResult
+from pvefleet.features.guests.sources.trials import ACTIVE_RESTORE_TEST, RESTORE_TESTS, TrialOutcome, TrialResult
 from pvefleet.features.recovery.guest_restore import trial_steps
 from pvefleet.features.recovery.guest_restore.trial_config import TrialPlan
 from pvefleet.features.recovery.guest_restore.trial_decide import TrialDecision, TrialRequest, decide_tests
@@ -47,10 +48,8 @@ class RunRestoreTests(Procedure[Premise]):
     """Test the backups of guests, one after another. A failed test stops no other test."""
 
     name = "guest.restore --test"
-    reads = (
-        trial_steps.READS
-        | hold.READS
-        | {GUESTS, GUEST_CONFIGS, REPLICATION, ZFS, ROOM, SEPARATE_STORAGES, VMID_RULES, FULL_CEPH_POOLS}
+    reads = frozenset({ACTIVE_RESTORE_TEST, RESTORE_TESTS, TASKS, HELD_GUESTS}).union(
+        {GUESTS, GUEST_CONFIGS, REPLICATION, ZFS, ROOM, SEPARATE_STORAGES, VMID_RULES, FULL_CEPH_POOLS}
     )
     traits = Traits(
         depends_on=("zfs.datasets", "room.machinery", "room.storages"),

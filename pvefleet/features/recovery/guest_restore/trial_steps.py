@@ -12,15 +12,12 @@ from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine import detached
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
-from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.detached import UNIT as TASK_UNIT
 from pvefleet.features.guest_power.checks import can_start_guests
 from pvefleet.features.guests.backup.restore_tests import active_test, tests_recorded_on
 from pvefleet.features.guests.sources.trials import (
-    ACTIVE_RESTORE_TEST,
     FOLDER,
     RECORDS,
-    RESTORE_TESTS,
     UNIT,
     ActiveTrial,
     TrialOutcome,
@@ -35,7 +32,6 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.runs.detached_tasks import is_not_running, task_on
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 
-READS = frozenset({ACTIVE_RESTORE_TEST, RESTORE_TESTS, TASKS})
 TASK = "restore-test"
 # The file is Python source. It keeps its name, because a test that release 0.3.0 has armed stores a zip file there.
 _PROGRAM = ("/usr/bin/python3", "-ISB", f"{FOLDER}/program.zip")

@@ -7,9 +7,6 @@ from collections.abc import Collection, Sequence
 from parsers.storage_cfg import Storage
 from pvefleet.core.storage.types import is_local_zfs, type_of
 from pvefleet.facts.guests.held import HeldGuest
-from pvefleet.facts.guests.replica_files import REPLICA_FILES
-from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.features.guests.comparison import compare
 from pvefleet.features.guests.comparison.model import Comparison
 from pvefleet.features.guests.comparison.staleness import HOLDER, is_from_rebuild
 from pvefleet.features.recovery.sources.node_restore import HELD_VOLUMES
@@ -18,8 +15,6 @@ from pvefleet.model.guests.guest import Guest
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.replicas.target_only import Pool, describe_writes, pool_of, unavailable_for_guest
 from pvefleet.model.replicas.volumes import dataset_of, disk_volumes
-
-READS = frozenset({HELD_VOLUMES, ZFS, REPLICA_FILES}) | compare.VOLUME_READS
 
 
 def is_releasable(held: HeldGuest) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.features.guests.placement.host_tuning import host_tuning_findings
-from pvefleet.features.maintenance.drain_plan import READS
+from pvefleet.features.migration.destination import READS
 from tests.support.drain_stage import make_drain_world
 
 
