@@ -157,27 +157,16 @@ class Fleet:
         for_advice = advice_needs.IN_FIRST_POLL.difference(sections) if self.is_for_report else None
         deferred = {section for section in sections if section.is_deferred}
         facts_script = cluster.script_for_sections(*(set(sections) - deferred), *(for_advice or ()))
-        slow_node_seconds = self.policy.slow_node_seconds
-
-        def on_all(work: Callable[[Node], cluster.NodeReading]) -> Sequence[Outcome[cluster.NodeReading]]:
-            return self.fan_out(work, nodes=self.nodes, seconds=facts_script.max_seconds(slow_node_seconds))
+        pve_names = tuple((entry.name, entry.pve_name) for entry in self.entries)
 
         def ask(names: Sequence[str], question: cluster.FactsScript) -> follow_up_poll.Readings:
             return self.read_nodes(question, [node for node in self.nodes if node.name in names])
 
         def read() -> tuple[RawFacts, Cluster]:
-            raw = cluster.poll_nodes(
-                self.entries,
-                facts_script,
-                on_all,
-                cluster=self.cluster,
-                taken_at=self.environment.timestamp(),
-                nonce=self.environment.nonce(),
-                clock=self.environment.clock,
-                clock_limit=self.policy.clock_skew_seconds,
-                here=self.here,
-                slow_node_seconds=slow_node_seconds,
-                on_busy=self.waits.note_busy,
+            taken_at, clock_limit = self.environment.timestamp(), self.policy.clock_skew_seconds
+            outcomes = self.read_nodes(facts_script, self.nodes)
+            raw = cluster.RawFacts(
+                self.cluster, taken_at, clock_limit, self.here, facts_script.sections, pve_names, outcomes
             )
             raw = replace(follow_up_poll.with_sections(raw, deferred, ask), advice_sections=for_advice)
             return raw, _reconcile(raw)
@@ -187,7 +176,7 @@ class Fleet:
 
         if views_are_from_different_moments(facts):
             raw, facts = read()
-        completed = follow_up_poll.with_missing_configs(raw, facts, lambda name, question: ask([name], question)[0])
+        completed = follow_up_poll.with_missing_configs(raw, facts, ask)
         completed = follow_up_poll.with_advice_sections(completed, facts, ask)
         completed = follow_up_poll.with_black_boxes(completed, facts, ask)
         completed = follow_up_poll.with_isolated_networks(completed, facts, ask)

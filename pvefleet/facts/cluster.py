@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 from math import ceil
 
 from pvefleet.core.errors import OutcomeUnknown, TimedOut
-from pvefleet.core.inventory import SLOW_NODE_SECONDS, NodeEntry
+from pvefleet.core.inventory import SLOW_NODE_SECONDS
 from pvefleet.core.node import Node, Outcome
 from pvefleet.core.node_name import node_name
 from pvefleet.core.remote_files import run_script
@@ -99,9 +98,9 @@ class NodeReading:
     sent: float
     received: float
 
-
-FanOut = Callable[[Callable[[Node], NodeReading]], Sequence[Outcome[NodeReading]]]
-"""Runs a function on many nodes in parallel, and returns the outcomes in node order."""
+    def with_answers(self, more: Mapping[str, Answer]) -> NodeReading:
+        """Return the reading with *more* answers, which replace those of the same names."""
+        return replace(self, answers=replace(self.answers, by_name={**self.answers.by_name, **more}))
 
 
 OnBusy = Callable[[str, float], None]
@@ -142,12 +141,8 @@ def read_node(
         if sample is None or not sample.is_overloaded:
             raise
         unanswered = {source.name: Answer(None, b"", b"") for source in (probe, *sources)}
-        return _with_answers(first, {**unanswered, **first.answers.by_name})
-    return _with_answers(second, {load.NAME: Answer(0, samples + second.answers.load_samples, b"")})
-
-
-def _with_answers(reading: NodeReading, answers: Mapping[str, Answer]) -> NodeReading:
-    return replace(reading, answers=replace(reading.answers, by_name={**reading.answers.by_name, **answers}))
+        return first.with_answers({**unanswered, **first.answers.by_name})
+    return second.with_answers({load.NAME: Answer(0, samples + second.answers.load_samples, b"")})
 
 
 def _run(node: Node, text: str, seconds: float, nonce: str, clock: Callable[[], float]) -> NodeReading:
@@ -182,35 +177,6 @@ class RawFacts:
     """Those of *sections* that were read only for advice; None if the poll was not made for a report."""
     is_config_only: bool = False
     saved_copy: SavedCopy = field(default_factory=SavedCopy)
-
-
-def poll_nodes(
-    entries: Sequence[NodeEntry],
-    poll_script: FactsScript,
-    fan_out: FanOut,
-    *,
-    cluster: str,
-    taken_at: str,
-    nonce: str,
-    clock: Callable[[], float],
-    clock_limit: float,
-    here: str = "",
-    slow_node_seconds: float = SLOW_NODE_SECONDS,
-    on_busy: OnBusy = lambda _name, _seconds: None,
-) -> RawFacts:
-    """Poll every node and return the raw answers and errors. *entries* must be in the order of *fan_out*'s nodes."""
-    outcomes = fan_out(
-        partial(
-            read_node,
-            poll_script=poll_script,
-            nonce=nonce,
-            clock=clock,
-            slow_node_seconds=slow_node_seconds,
-            on_busy=on_busy,
-        )
-    )
-    names = tuple((entry.name, entry.pve_name) for entry in entries)
-    return RawFacts(cluster, taken_at, clock_limit, here, poll_script.sections, names, tuple(outcomes))
 
 
 def assemble(raw_facts: RawFacts) -> ClusterFacts:

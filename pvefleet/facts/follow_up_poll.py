@@ -31,14 +31,12 @@ SCRIPT = facts_script([guest_configs.ALL_NODES_SOURCE])
 """The script that reads the configuration files of all nodes from one node."""
 
 
-def with_missing_configs(
-    raw_facts: RawFacts, facts: ClusterFacts, ask: Callable[[str, FactsScript], Outcome[NodeReading]]
-) -> RawFacts:
-    """Return *raw_facts* with its missing guest configurations added. *ask* takes a node's name in hosts.toml."""
+def with_missing_configs(raw_facts: RawFacts, facts: ClusterFacts, ask: Ask) -> RawFacts:
+    """Return *raw_facts* with its missing guest configurations added."""
     source_node = _node_to_poll(facts) if guest_configs.GUEST_CONFIGS in raw_facts.sections else None
     if source_node is None:
         return raw_facts
-    reading = ask(source_node.name, SCRIPT).value
+    reading = ask([source_node.name], SCRIPT)[0].value
     return (
         raw_facts
         if reading is None
@@ -105,8 +103,7 @@ def _with_answers(raw_facts: RawFacts, node: str, more: Mapping[str, Answer]) ->
     index = [name for name, _ in raw_facts.nodes].index(node)
     before = raw_facts.outcomes[index]
     assert before.value is not None
-    answers = replace(before.value.answers, by_name={**before.value.answers.by_name, **more})
-    patched = replace(before, value=replace(before.value, answers=answers))
+    patched = replace(before, value=before.value.with_answers(more))
     return replace(raw_facts, outcomes=(*raw_facts.outcomes[:index], patched, *raw_facts.outcomes[index + 1 :]))
 
 

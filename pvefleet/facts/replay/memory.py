@@ -32,9 +32,7 @@ class MemoryRecording:
         def completed(outcome: Outcome[NodeReading]) -> Outcome[NodeReading]:
             if outcome.value is None or outcome.node not in answers:
                 return outcome
-            first = outcome.value.answers
-            merged = replace(first, by_name={**first.by_name, **answers[outcome.node].by_name})
-            return replace(outcome, value=replace(outcome.value, answers=merged))
+            return replace(outcome, value=outcome.value.with_answers(answers[outcome.node].by_name))
 
         assert self.poll is not None
         added = frozenset(sections) - self.poll.sections

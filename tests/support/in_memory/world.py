@@ -13,7 +13,6 @@ from typing import Any, TypeVar
 
 import fabfile  # noqa: F401 - reports and plans look up the traits of tasks, also outside pytest
 from pvefleet.core.errors import NodeError, Unreachable, UnreachableReason
-from pvefleet.core.inventory import Endpoint, NodeEntry
 from pvefleet.core.node import CommandResult, Outcome
 from pvefleet.facts import cluster as cluster_facts
 from pvefleet.facts.guests.listing import GUESTS
@@ -111,23 +110,19 @@ class World(
     def poll(self, *sections: Section, here: str = "") -> cluster_facts.RawFacts:
         """Poll the nodes as pvefleet does, and return their raw answers."""
         names = [here] if here else self.listed
-        entries = [
-            NodeEntry(n, n, "" if here else self.name, Endpoint(f"192.0.2.{i}", 22)) for i, n in enumerate(names, 1)
-        ]
+        script = cluster_facts.script_for_sections(*(sections or (REACH, GUESTS)))
 
-        def fan_out(work: Callable[[WorldConnection], T]) -> Sequence[Outcome[T]]:
-            return [self._outcome(name, work) for name in names]
+        def read(node: WorldConnection) -> cluster_facts.NodeReading:
+            return cluster_facts.read_node(node, script, nonce="feedface", clock=lambda: NOW)
 
-        return cluster_facts.poll_nodes(
-            entries,
-            cluster_facts.script_for_sections(*(sections or (REACH, GUESTS))),
-            fan_out,  # type: ignore[arg-type]
+        return cluster_facts.RawFacts(
             cluster="" if here else self.name,
             taken_at="2026-11-21T03:21:04Z",
-            nonce="feedface",
-            clock=lambda: NOW,
             clock_limit=1.0,
             here=here,
+            sections=script.sections,
+            nodes=tuple((name, name) for name in names),
+            outcomes=tuple(self._outcome(name, read) for name in names),
         )
 
     def _outcome(self, name: str, work: Callable[[WorldConnection], T]) -> Outcome[T]:

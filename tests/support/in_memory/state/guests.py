@@ -7,12 +7,12 @@ import json
 import re
 import tarfile
 import zlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 from lab.pve import guest_config
 from lab.pve.guest_config import GuestConfig
-from pvefleet.core.node import Outcome
 from pvefleet.facts import cluster as cluster_facts
 from pvefleet.facts import follow_up_poll
 from pvefleet.facts.guests import marks as guest_marks
@@ -198,12 +198,10 @@ class Guests:
         poll = self.poll(*wanted, here=here)
         facts = reconcile(poll)
 
-        def ask(name: str, question: cluster_facts.FactsScript) -> Outcome[cluster_facts.NodeReading]:
-            self.polled_again.append(name)
-            return self._outcome(
-                name,
-                lambda node: cluster_facts.read_node(node, question, nonce="feedface", clock=lambda: 0.0),  # type: ignore[arg-type]
-            )
+        def ask(names: Sequence[str], question: cluster_facts.FactsScript) -> follow_up_poll.Readings:
+            self.polled_again.extend(names)
+            read = partial(cluster_facts.read_node, poll_script=question, nonce="feedface", clock=lambda: 0.0)
+            return [self._outcome(name, read) for name in names]
 
         complete = follow_up_poll.with_missing_configs(poll, facts, ask) if second else poll
         return reconcile(complete)
