@@ -365,6 +365,10 @@ class Answers:
         except ParseError as error:
             return Seen(source, problem=Problem(ProblemKind.NOT_UNDERSTOOD, str(error)))
 
+    def read_if_requested(self, name: str, source: str, parser: Callable[[str], T]) -> Seen[T] | None:
+        """Parse the answer called *name* like :meth:`read`, or return None if there is no such answer."""
+        return self.read(name, source, parser) if name in self.by_name else None
+
     def read_archive(self, name: str, source: str, parser: Callable[[bytes], T]) -> Seen[T]:
         """Parse the answer called *name*, which contains a tar archive, with *parser*."""
         return self.read(name, source, lambda _: parser(self.by_name[name].stdout), exits=(0, _TAR_CHANGED))

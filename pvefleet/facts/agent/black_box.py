@@ -128,9 +128,7 @@ def parse_agent(answers: Answers) -> Agent | None:
 
 def parse_last_seen(answers: Answers) -> Seen[tuple[LastSeen, ...]] | None:
     """Return the black box's records of other nodes, or None if they were not requested."""
-    if "last-seen" not in answers.by_name:
-        return None
-    return answers.read("last-seen", LAST_SEEN, lambda text: tuple(map(parse_summary, text.splitlines())))
+    return answers.read_if_requested("last-seen", LAST_SEEN, lambda text: tuple(map(parse_summary, text.splitlines())))
 
 
 def parse_summary(line: str) -> LastSeen:

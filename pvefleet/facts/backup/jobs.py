@@ -10,8 +10,6 @@ from dataclasses import dataclass
 from parsers import task_index
 from parsers.errors import ParseError
 from pvefleet.facts.guests.configs import EXIT_IF_MISSING
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection, PollAnswers
 from pvefleet.facts.single_source import section_of
 from pvefleet.facts.sources import Source, read_once
 from pvefleet.facts.task_logs import WITHOUT_ARGUMENTS
@@ -157,11 +155,6 @@ _CRON_JOB = re.compile(r"\s*[0-9]+(?:\s+\S+){4}\s+root\s+(?:/\S*/)?(#?)vzdump(\s
 _ATTEMPT = re.compile(r"(UPID:\S+) ([0-9A-F]{8}) (\S+) ([0-9]{1,9}|-) (.+)")
 
 
-def parse_jobs(answers: PollAnswers) -> Seen[tuple[BackupJob, ...]]:
-    """Return the backup jobs in a node's copy of /etc/pve."""
-    return answers.read(_JOBS.name, "/etc/pve/jobs.cfg, vzdump.cron", answers.alike.cached(_jobs))
-
-
 def jobs_output(jobs_cfg: bytes, vzdump_cron: bytes) -> bytes:
     """Return what the source of BACKUP_JOBS prints on a node that has these two files."""
     jobs, cron = (data.decode("utf-8-sig", "replace").split("\n") for data in (jobs_cfg, vzdump_cron))
@@ -255,7 +248,7 @@ def _attempts(text: str) -> tuple[BackupAttempt, ...]:
     return tuple(attempts)
 
 
-BACKUP_JOBS = ParsedSection("backup-jobs", (_JOBS,), parse_jobs, notes_only=True)
+BACKUP_JOBS = section_of(_JOBS, "/etc/pve/jobs.cfg, vzdump.cron", _jobs, notes_only=True, is_shared=True)
 """The backup jobs of the whole cluster."""
 BACKUP_TASKS = section_of(_ATTEMPTS, f"the vzdump tasks in {_TASKS}", _attempts, notes_only=True)
 """The result of the node's last backup of each guest to each storage. Running tasks are omitted."""

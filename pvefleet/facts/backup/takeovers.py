@@ -7,8 +7,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection, PollAnswers
+from pvefleet.facts.single_source import section_of
 from pvefleet.facts.sources import Source, from_json, if_listed
 
 DIRECTORY = "/etc/pve/pvefleet-takeovers"
@@ -70,11 +69,6 @@ def _takeover(record: Any) -> Takeover:
     )
 
 
-def _parse(answers: PollAnswers) -> Seen[Mapping[int, Takeover]]:
-    return answers.read(_NAME, DIRECTORY, answers.alike.cached(read_records))
-
-
-TAKEOVERS = ParsedSection(
-    _NAME, (Source(_NAME, _READ, 3, needs_pmxcfs=True, quick=True, inline=True),), _parse, notes_only=True
-)
+_SOURCE = Source(_NAME, _READ, 3, needs_pmxcfs=True, quick=True, inline=True)
+TAKEOVERS = section_of(_SOURCE, DIRECTORY, read_records, notes_only=True, is_shared=True)
 """The records of the whole cluster, by VMID."""

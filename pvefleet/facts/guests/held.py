@@ -6,8 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection, PollAnswers
+from pvefleet.facts.single_source import section_of
 from pvefleet.facts.sources import Source, from_json, if_listed, read_once
 
 _FILE_NAME = "pvefleet-held-guests.json"
@@ -91,11 +90,6 @@ def _held_guests(record: Any) -> Mapping[int, HeldGuest]:
     }
 
 
-def _parse(answers: PollAnswers) -> Seen[Mapping[int, HeldGuest]]:
-    return answers.read(_NAME, RECORD, answers.alike.cached(read_record))
-
-
-HELD_GUESTS = ParsedSection(
-    _NAME, (Source(_NAME, _READ, 3, needs_pmxcfs=True, quick=True, inline=True),), _parse, notes_only=True
-)
+_SOURCE = Source(_NAME, _READ, 3, needs_pmxcfs=True, quick=True, inline=True)
+HELD_GUESTS = section_of(_SOURCE, RECORD, read_record, notes_only=True, is_shared=True)
 """The recorded holds of the whole cluster, by VMID. :mod:`pvefleet.features.guests.owed` decides which have ended."""

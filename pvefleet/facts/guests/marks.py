@@ -75,10 +75,7 @@ def parse_guest_marks(answers: Answers) -> GuestMarks:
 
 
 def _marked(answers: Answers) -> Seen[tuple[MarkedGuest, ...]]:
-    files = guest_configs.own_files(answers, NAME, MARKED)
-    if not files.is_read:
-        return Seen(files.source, problem=files.problem)
-    return Seen(files.source, tuple(_guest(file) for file in files.value))
+    return guest_configs.own_files(answers, NAME, MARKED).map(lambda files: tuple(map(_guest, files)))
 
 
 def _guest(file: guest_configs.OwnFile) -> MarkedGuest:

@@ -6,8 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import ParsedSection, PollAnswers
+from pvefleet.facts.single_source import section_of
 from pvefleet.facts.sources import Source, from_json, if_listed, read_once
 
 _NAME = "owed-starts"
@@ -71,10 +70,6 @@ def _starts(record: Any) -> Mapping[int, OwedStart]:
     }
 
 
-def _parse(answers: PollAnswers) -> Seen[Mapping[int, OwedStart]]:
-    return answers.read(_NAME, RECORD, answers.alike.cached(read_record))
-
-
 _SOURCE = Source(_NAME, if_listed(RECORD, read_once(RECORD)), 3, needs_pmxcfs=True, quick=True, inline=True)
-OWED_STARTS = ParsedSection(_NAME, (_SOURCE,), _parse, notes_only=True)
+OWED_STARTS = section_of(_SOURCE, RECORD, read_record, notes_only=True, is_shared=True)
 """The recorded starts of the whole cluster, by VMID. :mod:`.guests.owed` decides which are still owed."""

@@ -90,9 +90,7 @@ class PendingImport:
 
 def parse_pending_imports(answers: Answers) -> Seen[tuple[PendingImport, ...]] | None:
     """Return the imports into guest volumes, or None for a recording from before this source existed."""
-    if SOURCE.name not in answers.by_name:
-        return None
-    return answers.read(SOURCE.name, "the list of pvesm and zfs processes", _parse)
+    return answers.read_if_requested(SOURCE.name, "the list of pvesm and zfs processes", _parse)
 
 
 def _parse(text: str) -> tuple[PendingImport, ...]:

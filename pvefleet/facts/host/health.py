@@ -195,9 +195,7 @@ def host_key_known(answers: Answers) -> Seen[bool] | None:
 
     Proxmox VE's migration and replication use only ``/etc/pve/nodes/NAME/ssh_known_hosts``.
     """
-    if HOST_KEY_SOURCE.name not in answers.by_name:
-        return None
-    return answers.read(HOST_KEY_SOURCE.name, "/etc/pve/local/ssh_known_hosts", _host_key_known)
+    return answers.read_if_requested(HOST_KEY_SOURCE.name, "/etc/pve/local/ssh_known_hosts", _host_key_known)
 
 
 def _host_key_known(text: str) -> bool:

@@ -67,9 +67,7 @@ def members(answers: Answers) -> Seen[Members]:
 
 def folders(answers: Answers) -> Seen[tuple[str, ...]] | None:
     """Return the names of the directories in ``/etc/pve/nodes``, or None if they were not requested."""
-    if FOLDERS.name not in answers.by_name:
-        return None
-    return answers.read(FOLDERS.name, "/etc/pve/nodes", lambda text: tuple(text.split()))
+    return answers.read_if_requested(FOLDERS.name, "/etc/pve/nodes", lambda text: tuple(text.split()))
 
 
 def guests_owned(answers: Answers, alike: ParseCache) -> Seen[VmList]:

@@ -117,9 +117,7 @@ def links(answers: Answers) -> Seen[LinkStatus]:
 
 def reach(answers: Answers) -> Seen[Reachability] | None:
     """Parse ``corosync-cfgtool -n``: the addresses and MTU of links to reachable nodes. None if it was not run."""
-    if "reach" not in answers.by_name:
-        return None
-    return answers.read("reach", "corosync-cfgtool -n", corosync_cfgtool_n.read)
+    return answers.read_if_requested("reach", "corosync-cfgtool -n", corosync_cfgtool_n.read)
 
 
 def cmap(answers: Answers) -> Seen[CmapDump]:

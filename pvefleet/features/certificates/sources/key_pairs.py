@@ -48,9 +48,9 @@ SOURCE = Source("key-pairs", shell_script(__package__, "key_pairs.sh", CA_KEY=CA
 
 def parse_key_pairs(answers: Answers) -> Seen[tuple[KeyPair, ...]] | None:
     """Return the node's key pairs, or None for a recording from a release that did not read them."""
-    if SOURCE.name not in answers.by_name:
-        return None
-    return answers.read(SOURCE.name, "the private keys", lambda text: tuple(map(_key_pair, text.splitlines())))
+    return answers.read_if_requested(
+        SOURCE.name, "the private keys", lambda text: tuple(map(_key_pair, text.splitlines()))
+    )
 
 
 def _key_pair(line: str) -> KeyPair:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from parsers.errors import ParseError
-from pvefleet.facts.section import ParsedSection
+from pvefleet.facts.single_source import section_of
 from pvefleet.facts.sources import Source
 
 ORIGIN = "pvefleet-restored-from"
@@ -42,10 +42,5 @@ def _rebuild(text: str) -> Rebuild | None:
 
 
 ORIGIN_SOURCE = Source("restore-origin", _ORIGIN, 3, needs_pmxcfs=True, quick=True)
-REBUILD = ParsedSection(
-    "rebuild",
-    (ORIGIN_SOURCE,),
-    lambda answers: answers.read(ORIGIN_SOURCE.name, f"/etc/pve/{ORIGIN}", _rebuild),
-    notes_only=True,
-)
+REBUILD = section_of(ORIGIN_SOURCE, f"/etc/pve/{ORIGIN}", _rebuild, name="rebuild", notes_only=True)
 """The last rebuild of /etc/pve from a backup; None without a problem if there was none."""
