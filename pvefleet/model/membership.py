@@ -98,12 +98,11 @@ def newest_corosync_conf(facts: ClusterFacts) -> ConfFile | None:
     cluster = facts.fingerprint
     for node in facts.responding_nodes:
         foreign = is_in_another_cluster(node.fingerprint, cluster)
-        quorate = bool(node.quorum.or_none and node.quorum.value.quorate)
         for seen, in_etc_pve in ((node.conf_cluster_file, True), (node.conf_running_file, False)):
             if seen.is_read:
                 conf = seen.value.conf
                 same_cluster = conf.cluster_name == facts.cluster and not foreign
-                ranked.append((same_cluster, conf.config_version or 0, quorate, in_etc_pve, seen.value))
+                ranked.append((same_cluster, conf.config_version or 0, node.is_known_quorate, in_etc_pve, seen.value))
     return max(ranked, key=lambda rank: rank[:4])[4] if ranked else None
 
 

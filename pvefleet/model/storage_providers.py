@@ -9,6 +9,7 @@ from ipaddress import ip_address
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
+from pvefleet.core.inventory import Endpoint
 from pvefleet.core.storage.types import is_local_zfs
 
 _ADDRESS_KEY = re.compile(r"(?:net|ipconfig)[0-9]+")
@@ -77,7 +78,7 @@ class HostIndex:
     def find(self, server: str) -> Provider | None:
         """Return the provider of *server*, which is a name or an address with an optional port."""
         host = _normalized(server)
-        if host in self._providers or _is_address(host):
+        if host in self._providers or Endpoint(host, 0).is_ip:
             return self._providers.get(host)
         # Another domain can have a host of the same name.
         provider = self._providers.get(host.partition(".")[0])
@@ -148,12 +149,4 @@ def _mac_addresses(conf: GuestConf) -> Iterator[str]:
 def _normalized(server: str) -> str:
     match = _WITH_PORT.fullmatch(server)
     host = (match[1] or match[2] if match else server).lower().rstrip(".")
-    return str(ip_address(host)) if ":" in host and _is_address(host) else host
-
-
-def _is_address(host: str) -> bool:
-    try:
-        ip_address(host)
-    except ValueError:
-        return False
-    return True
+    return str(ip_address(host)) if ":" in host and Endpoint(host, 0).is_ip else host

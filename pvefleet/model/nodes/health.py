@@ -204,9 +204,7 @@ def _is_pmxcfs_responding(node: NodeFacts) -> bool:
 
 
 def _has_current_member_list(node: NodeFacts) -> bool:
-    return bool(
-        _is_pmxcfs_responding(node) and node.quorum.or_none and node.quorum.value.quorate and node.members.or_none
-    )
+    return _is_pmxcfs_responding(node) and node.is_known_quorate and bool(node.members.or_none)
 
 
 def _lists_as_offline(viewer: NodeFacts, node: NodeFacts) -> bool:

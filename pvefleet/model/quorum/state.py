@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from parsers.corosync_quorumtool import QuorumStatus
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.quorum import (
@@ -44,9 +43,9 @@ _BOOT_GRACE_SECONDS = 120.0
 
 def quorum_row(facts: ClusterFacts, membership: Membership) -> QuorumRow:
     """Return the quorum state of the main partition. All values are None or empty if no node reported it."""
-    status = _quorum_status(facts, membership.main)
-    if membership.main is None or status is None:
+    if membership.main is None:
         return QuorumRow(None, None, None, None, None, (), None, (), standalone=all(map(in_no_cluster, facts.nodes)))
+    status = facts.node(membership.main.viewers[0]).quorum.value
     return QuorumRow(
         quorate=status.quorate,
         total=status.total_votes,
@@ -110,8 +109,7 @@ def quorum_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
     if parts and not any(part.quorate for part in parts):
         evidence = [_describe_partition(part, membership) for part in parts]
         # Corosync rejects a value for expected votes that is below the votes present.
-        status = _quorum_status(facts, membership.main)
-        votes_present = max(1, status.total_votes) if status else 1
+        votes_present = max(1, facts.node(parts[0].viewers[0]).quorum.value.total_votes)
         lost = QUORUM_LOST.finding(subject, "no reachable node is quorate", evidence, votes=votes_present)
         yield with_rejoin_as_fix(facts, membership, with_reconnection_as_fix(facts, membership, lost))
     booting = _alone_since_boot(facts, parts)
@@ -185,9 +183,8 @@ def _expected_votes_findings(facts: ClusterFacts, membership: Membership, subjec
         return
     configured = sum(peer.votes for peer in membership.peers) + device
     for part in membership.partitions:
-        status = _quorum_status(facts, part)
-        differs = status is not None and status.expected_votes != configured
-        if status and differs and not _runs_other_version(facts, part, record.conf.config_version):
+        status = facts.node(part.viewers[0]).quorum.value
+        if status.expected_votes != configured and not _runs_other_version(facts, part, record.conf.config_version):
             message = f"expected votes is {status.expected_votes}, but corosync.conf defines {configured} votes"
             yield EXPECTED_VOTES_SET_MANUALLY.finding(subject, message, [f"reported by {', '.join(part.viewers)}"])
 
@@ -195,10 +192,6 @@ def _expected_votes_findings(facts: ClusterFacts, membership: Membership, subjec
 def _runs_other_version(facts: ClusterFacts, part: Partition, version: int | None) -> bool:
     nodes = map(facts.node, part.viewers)
     return {running_config_version(node) for node in nodes if node.cmap.is_read} != {version}
-
-
-def _quorum_status(facts: ClusterFacts, part: Partition | None) -> QuorumStatus | None:
-    return facts.node(part.viewers[0]).quorum.value if part else None
 
 
 def _describe_partition(part: Partition, membership: Membership) -> str:

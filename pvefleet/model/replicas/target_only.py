@@ -9,7 +9,6 @@ target: a volume of the guest that has a snapshot of the job, but that the run d
 from __future__ import annotations
 
 import re
-from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
@@ -198,7 +197,7 @@ def target_only_data_in_pools(
     if source[1].unavailable(volumes.values()) or target[1].unavailable(volumes.values()):
         return None
     usable = {snapshot.name for snapshot in conf.snapshots}
-    tried, entry = _last_try(view, job, source[0], target[0]), _find_job(view, job)
+    tried, entry = _last_try(view, job, source[0], target[0]), view.jobs_by_id.get(job)
     may_have_run = entry is None or _may_have_run_on(view, entry, target[0])
     found = tuple(_compare_volumes(volumes, source[1], target[1], usable, tried, may_have_run))
     if may_have_run:
@@ -217,12 +216,6 @@ def pending_deletions(volumes: Iterable[str], source: Pool, target: Pool) -> Ite
         for snapshot in snapshots:
             if snapshot.txg < newest and snapshot.guid not in known and not snapshot.name.startswith(_INTERNAL):
                 yield f"{name}@{snapshot.name}"
-
-
-def _find_job(view: ReplicationView, job: str) -> ReplicationJob | None:
-    guest, _, number = job.partition("-")
-    position = bisect_left(view.jobs, (int(guest), int(number)), key=lambda entry: (entry.guest, entry.number))
-    return view.jobs[position] if position < len(view.jobs) and view.jobs[position].id == job else None
 
 
 def _may_have_run_on(view: ReplicationView, job: ReplicationJob, target: str) -> bool:
