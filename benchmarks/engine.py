@@ -82,7 +82,7 @@ def _time_resume(count: int) -> float:
         journal_copies.write_header(cluster.runs_dir, header)
         journal_copies.append_entries(cluster.runs_dir, _RUN, entries)
         # The previous round has parsed the same lines, but a process that resumes a run starts with an empty cache.
-        journal.clear_cache()
+        journal._entry.cache_clear()
         site = cluster.site()
         began = time.perf_counter()
         (known,) = journal_copies.read_runs(site, _RUN).runs

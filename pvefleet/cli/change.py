@@ -186,17 +186,6 @@ def run_change(
     informed = request if isinstance(request, ProcedureWithFacts) else None
     monitor = request.monitor if isinstance(request, Monitored) else None
     fleet = restrict_to_polled_nodes(fleet, informed.poll.facts) if informed else fleet
-    return _plan_and_run(fleet, procedure, options, informed, monitor, amend)
-
-
-def _plan_and_run(
-    fleet: Fleet,
-    procedure: Procedure[Any],
-    options: ChangeOptions,
-    with_facts: ProcedureWithFacts | None,
-    monitor: LivenessMonitor | None,
-    amend: Callable[[planning.Planned], planning.Planned],
-) -> PlanReport | RunReport:
     statements = dict(procedure.special_hosts.stated_off)
     monitor = monitor or LivenessMonitor(fleet, procedure.special_hosts.presumed_down)
     with progress(as_json=options.as_json, quiet=options.unattended or options.quiet) as show_event:
@@ -208,8 +197,8 @@ def _plan_and_run(
 
         new_context = partial(run_context_for, fleet, on_event, may_write=not options.plan)
         polls = Poller(new_context(procedure=procedure, monitor=monitor))
-        if with_facts:
-            poll = with_facts.poll
+        if informed:
+            poll = informed.poll
             cluster = polls.store(poll.facts, poll.sections, poll.started, poll.ended)
         else:
             cluster = polls.poll(planning.plan_reads(procedure))

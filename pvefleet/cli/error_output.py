@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 
+from invoke import Exit
+
 from pvefleet.core.errors import PvefleetError
 
 
@@ -18,3 +20,9 @@ def report_error(error: PvefleetError) -> None:
         lines = [f"error: {error.message}", *([f"  hint: {error.hint}"] if error.hint else [])]
         for line in lines:
             os.write(2, "".join(filter(str.isprintable, line)).encode() + b"\n")
+
+
+def exit_after_error(error: PvefleetError, code: int | None = None) -> Exit:
+    """Report *error*, and return the exception that ends the program, by default with the error's exit code."""
+    report_error(error)
+    return Exit(code=int(error.exit_code if code is None else code))

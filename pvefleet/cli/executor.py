@@ -20,7 +20,7 @@ from invoke.tasks import Call, Task
 
 from pvefleet.cli.child_commands import ChildCommands
 from pvefleet.cli.context import FleetContext
-from pvefleet.cli.error_output import report_error
+from pvefleet.cli.error_output import exit_after_error
 from pvefleet.cli.fleet import Fleet
 from pvefleet.cli.fleet_builder import Selection, fleet_for_task
 from pvefleet.cli.on_node import empty_fleet, local_node_fleet, node_environment, recorded_fleet
@@ -73,13 +73,11 @@ class FleetExecutor(Executor):
         try:
             results: dict[Task[Any], Any] = super().execute(*tasks)
         except PvefleetError as error:
-            report_error(error)
-            raise Exit(code=int(error.exit_code)) from error
+            raise exit_after_error(error) from error
         except (OSError, MemoryError, RuntimeError) as error:
             if (failure := resource_failure(error)) is None:
                 raise
-            report_error(failure)
-            raise Exit(code=int(failure.exit_code)) from error
+            raise exit_after_error(failure) from error
         code = worst_exit([result for result in results.values() if isinstance(result, ExitCode)])
         if code:
             raise Exit(code=int(code))

@@ -6,14 +6,13 @@ from typing import Any
 
 import fabric
 from invoke import Task
-from invoke.exceptions import Exit
 
-from pvefleet.cli.error_output import report_error
+from pvefleet.cli.error_output import exit_after_error
 from pvefleet.cli.executor import FleetExecutor
 from pvefleet.cli.operator_task import OperatorTask
 from pvefleet.cli.process import set_up_process
 from pvefleet.cli.task_definition import TaskDefinition
-from pvefleet.core.errors import ExitCode, UsageError
+from pvefleet.core.errors import UsageError
 
 
 class MountedExecutor(FleetExecutor):
@@ -29,8 +28,7 @@ class MountedExecutor(FleetExecutor):
         if plain:
             # Fabric runs a task once for each host of -H, without hosts.toml and its pinned host keys.
             message = f"cannot run the Fabric task {plain[0].name} together with pvefleet tasks"
-            report_error(UsageError(message, hint="use a separate command line for each"))
-            raise Exit(code=int(ExitCode.USAGE))
+            raise exit_after_error(UsageError(message, hint="use a separate command line for each"))
         if any(isinstance(task, OperatorTask) for task in selected):
             return self._execute(*tasks)
         set_up_process()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from difflib import get_close_matches
 from typing import Any, ClassVar
 
 import parsers
@@ -11,6 +10,7 @@ from parsers.errors import ParseError
 from pvefleet.cli.views.prompt import read_piped
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import ExitCode, NotUnderstood, UsageError
+from pvefleet.core.formatting import suggest_similar
 from pvefleet.core.task_call import TaskCall
 
 MAX_INPUT = 20_000_000
@@ -29,8 +29,7 @@ class Parsed:
 def parse_stdin(name: str) -> Parsed:
     """Parse standard input with the parser called *name*."""
     if name not in parsers.names():
-        matches = get_close_matches(name, parsers.names(), 1)
-        hint = f"did you mean {matches[0]}?" if matches else f"available parsers: {', '.join(parsers.names())}"
+        hint = suggest_similar(name, parsers.names()) or f"available parsers: {', '.join(parsers.names())}"
         raise UsageError(f"unknown parser {name!r}", hint=hint)
     text = read_piped(MAX_INPUT)
     if text is None:

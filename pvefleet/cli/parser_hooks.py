@@ -9,7 +9,7 @@ from invoke import Collection
 from invoke.exceptions import Exit, ParseError
 
 from pvefleet.cli.command_line import HELP, HOSTS, parser_for, rewrite_for_invoke, with_task_first
-from pvefleet.cli.error_output import report_error
+from pvefleet.cli.error_output import exit_after_error
 from pvefleet.cli.process import running_program
 from pvefleet.cli.task_list import print_help_page, show_list, task_help, tasks_by_group
 from pvefleet.core.errors import ExitCode, PvefleetError
@@ -40,8 +40,7 @@ def install_parser_hooks(program: Any, tasks: Collection) -> None:
     try:
         program.core.unparsed[:] = rewrite_for_invoke(tokens, tasks, core, hosts or "")
     except PvefleetError as error:
-        report_error(error)
-        raise Exit(code=int(error.exit_code)) from error
+        raise exit_after_error(error) from error
 
 
 def take_over_debug(program: Any) -> None:
@@ -71,7 +70,7 @@ def _without_help_request(program: Any, tasks: Collection) -> list[str]:
     if len(tokens) > 1 or name not in tasks_by_group(tasks):
         from pvefleet.cli.parse_errors import unknown_command_error
 
-        _reject(unknown_command_error(tokens, tasks))
+        raise exit_after_error(unknown_command_error(tokens, tasks), ExitCode.BUG)
     return tokens
 
 
@@ -83,7 +82,9 @@ def _parse_tasks(program: Any, tasks: Collection) -> None:
     except (ParseError, ValueError) as error:
         from pvefleet.cli.parse_errors import explain_parse_error
 
-        _reject(explain_parse_error(error, program.core.unparsed, tasks, program.initial_context))
+        raise exit_after_error(
+            explain_parse_error(error, program.core.unparsed, tasks, program.initial_context), ExitCode.BUG
+        ) from error
     for name, option in program.core_via_tasks.args.items():
         if option.got_value:
             program.args[name] = option
@@ -92,12 +93,6 @@ def _parse_tasks(program: Any, tasks: Collection) -> None:
     if program.args.version.value:
         program.print_version()
         raise Exit
-
-
-def _reject(error: PvefleetError) -> NoReturn:
-    """Report a command line that cannot be parsed, with the exit code that Invoke uses for it."""
-    report_error(error)
-    raise Exit(code=int(ExitCode.BUG))
 
 
 def show_overview(program: Any, tasks: Collection) -> NoReturn:

@@ -8,11 +8,11 @@ from typing import Any
 
 import invoke
 from invoke import Collection
-from invoke.exceptions import Exit, ParseError
+from invoke.exceptions import ParseError
 from invoke.parser.argument import Argument
 
 from pvefleet.cli.command_line import HOSTS
-from pvefleet.cli.error_output import report_error
+from pvefleet.cli.error_output import exit_after_error
 from pvefleet.cli.parser_hooks import install_parser_hooks, show_overview, take_over_debug
 from pvefleet.cli.scope import LOCAL_SETTING
 from pvefleet.cli.task_list import show_list
@@ -42,8 +42,9 @@ class Program(invoke.Program):
         except (ParseError, ValueError) as error:
             from pvefleet.cli.parse_errors import explain_parse_error
 
-            report_error(explain_parse_error(error, self.argv[1:], Collection(), self.initial_context))
-            raise Exit(code=int(ExitCode.BUG)) from error
+            raise exit_after_error(
+                explain_parse_error(error, self.argv[1:], Collection(), self.initial_context), ExitCode.BUG
+            ) from error
         take_over_debug(self)
         if self.core.unparsed == ["version"]:
             self.args.version.value = True

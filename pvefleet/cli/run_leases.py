@@ -21,8 +21,10 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import lease, lease_storage, run_report, runs
 from pvefleet.engine.journal import last_epoch
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
+from pvefleet.engine.lanes import steps_of
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import RunNoteReport, RunReport
+from pvefleet.engine.reverts import abort_lanes
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.run_report import first_titles
 from pvefleet.engine.split_brain import find_split_brain
@@ -156,7 +158,7 @@ def postponed_reverts(context: RunContext, run: KnownRun, procedure: Procedure[A
     They wait while the lease holders *down* are offline, during a split brain, and while a node on which they act has
     a full or read-only disk.
     """
-    steps = [step for lane in runs.revert_lanes(run, procedure) for step in lane.steps]
+    steps = steps_of(abort_lanes(runs.lanes_of(run.header, procedure), run.entries))
     titles = [step.title for step in steps]
     if not titles or down:
         return titles

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from invoke.exceptions import Exit
 
-from pvefleet.cli.error_output import report_error
+from pvefleet.cli.error_output import exit_after_error, report_error
 from pvefleet.cli.hangup import hangup_as_interrupt
 from pvefleet.cli.read_only import require_allowed
 from pvefleet.cli.statements import ask_for_statements, refuse_placeholders
@@ -46,8 +46,7 @@ class FleetTask(TaskDefinition):
             return flags[0] if flags else Output.TABLES
         if value in self.outputs:
             return Output(value)
-        report_error(UsageError(f"invalid output format {value!r}: -o accepts {join_with_or(self.outputs)}"))
-        raise Exit(code=int(ExitCode.USAGE))
+        raise exit_after_error(UsageError(f"invalid output format {value!r}: -o accepts {join_with_or(self.outputs)}"))
 
     def __call__(self, *args: Any, **kwargs: Any) -> IntEnum:
         """Run the task, print its report and return the exit code. A fatal exit code ends the command line at once."""
@@ -130,11 +129,9 @@ class FleetTask(TaskDefinition):
                 ask_for_statements(options)
             refuse_placeholders(options)
         except PvefleetError as error:
-            report_error(error)
-            raise Exit(code=int(error.exit_code)) from error
+            raise exit_after_error(error) from error
         except KeyboardInterrupt as interrupt:
-            report_error(UsageError("interrupted"))
-            raise Exit(code=int(ExitCode.INTERRUPTED)) from interrupt
+            raise exit_after_error(UsageError("interrupted"), ExitCode.INTERRUPTED) from interrupt
 
     def _local_context(
         self, context: Any, source_options: Mapping[str, Any], options: Mapping[str, Any], node: str
@@ -147,8 +144,7 @@ class FleetTask(TaskDefinition):
             self.check_required_options(options)
             return context_on_node(context, self, source_options, node)
         except PvefleetError as error:
-            report_error(error)
-            raise Exit(code=int(error.exit_code)) from error
+            raise exit_after_error(error) from error
 
 
 @contextmanager

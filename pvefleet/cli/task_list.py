@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from difflib import get_close_matches
 from inspect import getdoc
 from types import ModuleType
 from typing import Any, NoReturn
@@ -15,9 +14,10 @@ from invoke.parser.context import ParserContext, to_flag
 from invoke.tasks import Task
 from invoke.util import helpline
 
-from pvefleet.cli.error_output import report_error
+from pvefleet.cli.error_output import exit_after_error
 from pvefleet.cli.task_definition import TaskDefinition, usage_line
 from pvefleet.core.errors import ExitCode, UsageError
+from pvefleet.core.formatting import suggest_similar
 from pvefleet.core.program import with_program_name
 
 
@@ -79,8 +79,7 @@ def task_list(root: Collection, name: str = "") -> TaskListReport:
         )
     groups = tasks_by_group(root)
     if name not in groups:
-        similar = get_close_matches(name, groups, 1)
-        raise UsageError(f"unknown command group {name!r}", hint=f"did you mean {similar[0]}?" if similar else "")
+        raise UsageError(f"unknown command group {name!r}", hint=suggest_similar(name, groups))
     subjects = tuple(
         (subject, ", ".join(task.removeprefix(f"{name}.") for task in tasks))
         for subject, tasks in groups.items()
@@ -94,8 +93,7 @@ def show_list(root: Collection, name: str, program: str) -> NoReturn:
     try:
         print_help_page(replace(task_list(root, name), program=program))
     except UsageError as error:
-        report_error(error)
-        raise Exit(code=int(error.exit_code)) from error
+        raise exit_after_error(error) from error
     raise Exit
 
 

@@ -185,11 +185,6 @@ def _entry(line: str) -> Entry:
     return decode(Entry, _json(line))
 
 
-def clear_cache() -> None:
-    """Clear the cache of parsed lines, so that the next read behaves as in a new process."""
-    _entry.cache_clear()
-
-
 def merge(copies: Iterable[tuple[Entry, ...]]) -> tuple[Entry, ...]:
     """Return the union of all copies, in order. A copy lacks the entries written while its node was down."""
     known = {(entry.epoch, entry.number, entry.phase): entry for copy in copies for entry in copy}

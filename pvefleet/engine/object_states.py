@@ -17,7 +17,6 @@ from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.section import Reads
@@ -174,8 +173,7 @@ def state_of(cluster: Cluster, step: Step, target: Target, *, content: bool = Fa
 @if_polled()
 def runs_on_any_node(cluster: Cluster, vmid: int) -> bool:
     """Return whether any node is known to run the guest."""
-    processes = (node.guest_processes.or_none for node in cluster.responding_nodes if node.has(GUESTS))
-    return any(vmid in found.running for found in processes if found)
+    return vmid in cluster.running_vmids
 
 
 def lock_of(cluster: Cluster, step: Step, vmid: int) -> str:
@@ -204,14 +202,10 @@ def _is_placeholder(conf: GuestConf, state: ObjectState) -> bool:
     return conf.get("lock") == "create" or state.identity.keys().isdisjoint({"name", "uuid", "macs"})
 
 
-def _by_quorum(cluster: Cluster) -> list[ClusterNode]:
-    return sorted(cluster.responding_nodes, key=lambda node: not node.is_known_quorate)
-
-
 def _nodes_for(cluster: Cluster, step: Step) -> list[ClusterNode]:
     """Return the nodes in the order in which their copies of /etc/pve count: first those on which *step* acts."""
     acting = {command.node for command in commands_of(step)}
-    return sorted(_by_quorum(cluster), key=lambda node: node.name not in acting)
+    return sorted(cluster.responding_nodes, key=lambda node: (node.name not in acting, not node.is_known_quorate))
 
 
 @cached_per_facts

@@ -20,7 +20,6 @@ from pvefleet.engine import (
     lease,
     lease_storage,
     manual_changes,
-    reverts,
     split_brain,
     stopped_runs,
 )
@@ -256,11 +255,6 @@ def clean(
 ) -> RunReport:
     """Abort a run: revert its temporary settings, and keep its lasting changes."""
     return _take_over(known, procedure, context, epoch, holders, RunState.CLEANED, shown)
-
-
-def revert_lanes(known: KnownRun, procedure: Procedure[Any]) -> tuple[Lane, ...]:
-    """Return the lanes that revert the temporary settings of a run."""
-    return reverts.abort_lanes(lanes_of(known.header, procedure), known.entries)
 
 
 def lanes_of(header: Header, procedure: Procedure[Any]) -> tuple[Lane, ...]:

@@ -56,7 +56,8 @@ class StandingStatement:
 
 def statement_entry(cluster: Cluster, statements: Mapping[str, str], timestamp: str) -> Entry | None:
     """Return the journal entry for those of the *statements* whose nodes are confirmed down, if there are any."""
-    clocks, down = _clocks(cluster), {proof.node for proof in cluster.proofs if proof.suffices}
+    clocks = [machine.clock for machine in cluster.machines.values()]
+    down = {proof.node for proof in cluster.proofs if proof.suffices}
     if not (clocks and down & statements.keys()):
         return None
     stated = tuple(JournaledStatement(node, how, min(clocks)) for node, how in statements.items() if node in down)
@@ -80,7 +81,8 @@ def journaled_statements(run: KnownRun) -> Iterator[JournaledStatement]:
 
 def standing_statement(cluster: Cluster, runs: Iterable[KnownRun], node: str) -> StandingStatement | None:
     """Return the newest statement about *node* that still stands. The facts need the EVIDENCE section."""
-    clocks, without_quorum = _clocks(cluster), certain_seconds_without_quorum(cluster, node)
+    clocks = [machine.clock for machine in cluster.machines.values()]
+    without_quorum = certain_seconds_without_quorum(cluster, node)
     if not (clocks and without_quorum):
         return None
     statements = (
@@ -91,7 +93,3 @@ def standing_statement(cluster: Cluster, runs: Iterable[KnownRun], node: str) ->
     )
     standing = (statement for statement in statements if 0 <= statement.age <= min(without_quorum, MAX_AGE))
     return min(standing, key=lambda statement: statement.age, default=None)
-
-
-def _clocks(cluster: Cluster) -> list[float]:
-    return [node.machine.value.clock for node in cluster.responding_nodes if node.machine.or_none]

@@ -75,11 +75,6 @@ def wait_between_readings(first: PowerReading, *, clock: Callable[[], float], pa
         pause(min(remaining, MIN_BMC_INTERVAL + _MARGIN))
 
 
-def is_confirmed_off(readings: list[PowerReading]) -> bool:
-    """Check that the latest consecutive readings are all "off", and span enough time."""
-    return is_power_confirmed(readings, Power.OFF)
-
-
 def is_power_confirmed(readings: list[PowerReading], wanted: Power) -> bool:
     """Check that the latest consecutive readings are all *wanted*, and span enough time."""
     times: list[float] = []

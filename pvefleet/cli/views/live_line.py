@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import TextIO, cast
 
-from pvefleet.cli.views.outlet import Outlet, is_writable
+from pvefleet.cli.views.outlet import Outlet, is_writable, outlet_of
 
 _INITIAL_DELAY = 0.3
 """Seconds before the line first appears. A faster result needs no line; the command took as long to start."""
@@ -36,12 +36,12 @@ def live_line(text: Text, clock: Callable[[], float]) -> Iterator[None]:
     belongs to another job or is asking for a secret. After a prompt, the line returns once the prompt is answered, and
     its timer restarts.
     """
-    stderr = _standard_error()
+    stderr = outlet_of(sys.stderr)
     if stderr is None or not stderr.isatty():
         yield
         return
     # Wizards and runbooks print to standard output while the line is shown, and that is usually the same terminal.
-    outlets = [outlet for outlet in (stderr, _outlet_of(sys.stdout)) if outlet is not None and outlet.isatty()]
+    outlets = [outlet for outlet in (stderr, outlet_of(sys.stdout)) if outlet is not None and outlet.isatty()]
     line = _Line(stderr.fileno(), text, clock, outlets)
     for outlet in outlets:
         outlet.before_write = line.erase_before_write
@@ -56,24 +56,15 @@ def live_line(text: Text, clock: Callable[[], float]) -> Iterator[None]:
 
 def note_prompt_answered() -> None:
     """Record that a prompt was answered with Enter, so that the cursor is on an empty line again."""
-    if stderr := _standard_error():
+    if stderr := outlet_of(sys.stderr):
         stderr.before_write(b"\n")
 
 
 def release_terminal() -> None:
     """Record that another program is using the terminal from now on."""
     sys.stderr.flush()
-    if stderr := _standard_error():
+    if stderr := outlet_of(sys.stderr):
         stderr.before_write(b" ")
-
-
-def _standard_error() -> Outlet | None:
-    return _outlet_of(sys.stderr)
-
-
-def _outlet_of(stream: object) -> Outlet | None:
-    raw = getattr(getattr(stream, "buffer", None), "raw", None)
-    return raw if isinstance(raw, Outlet) else None
 
 
 class _Terminal(io.TextIOBase):

@@ -88,6 +88,12 @@ class Outlet(io.FileIO):
             del self._pending[: super().write(self._pending[: self._piece]) or 0]
 
 
+def outlet_of(stream: object) -> Outlet | None:
+    """Return the outlet to which a text stream writes, or None if it has none."""
+    raw = getattr(getattr(stream, "buffer", None), "raw", None)
+    return raw if isinstance(raw, Outlet) else None
+
+
 def is_writable(descriptor: int, *, wait: bool = False) -> bool:
     """Check whether a write would not block. This avoids ``poll``, which does not support terminals on macOS."""
     return bool(select.select((), (descriptor,), (), None if wait else 0)[1])
@@ -96,8 +102,7 @@ def is_writable(descriptor: int, *, wait: bool = False) -> bool:
 @contextmanager
 def nonblocking_output() -> Iterator[None]:
     """Keep writes to standard output and standard error from failing or blocking within this block."""
-    raws = [getattr(getattr(stream, "buffer", None), "raw", None) for stream in (sys.stdout, sys.stderr)]
-    outlets = [raw for raw in raws if isinstance(raw, Outlet)]
+    outlets = list(filter(None, map(outlet_of, (sys.stdout, sys.stderr))))
     for stream_outlet in outlets:
         stream_outlet.begin()
     try:

@@ -10,7 +10,7 @@ import textwrap
 from pvefleet.cli.views.live_line import note_prompt_answered
 from pvefleet.cli.views.local_time import with_local_times
 from pvefleet.core.errors import UsageError
-from pvefleet.core.formatting import one_line
+from pvefleet.core.formatting import count, one_line
 
 _DEFAULT_WIDTH = 80
 
@@ -31,8 +31,7 @@ def ask_confirmation(text: str, purpose: str, *, attempts_left: int | None = Non
     if attempts_left is None:
         introduction = f"Confirmation is required to {purpose}."
     else:
-        attempts = "1 attempt" if attempts_left == 1 else f"{attempts_left} attempts"
-        introduction = f"The text does not match ({attempts} left). Press Enter to cancel."
+        introduction = f"The text does not match ({count(attempts_left, 'attempt')} left). Press Enter to cancel."
     print(_wrapped(introduction), file=sys.stderr)
     return ask_text(f"Type {text!r} to continue: ")
 

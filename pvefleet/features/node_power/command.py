@@ -208,7 +208,9 @@ def _plan_power_off(
         )
     )
     already_off = (
-        power_off.is_confirmed_off(list(readings)) and not viewers and all(finding.acceptable for finding in findings)
+        power_off.is_power_confirmed(list(readings), Power.OFF)
+        and not viewers
+        and all(finding.acceptable for finding in findings)
     )
     if not already_off:
         findings += tuple(provider_checks.storage_findings(cluster, entry.name))

@@ -10,7 +10,7 @@ import pytest
 from pvefleet.cli.evidence.power import PowerOutcome
 from pvefleet.cli.evidence.power_off import (
     POWER_TIMEOUT,
-    is_confirmed_off,
+    is_power_confirmed,
     power_off,
     read_power,
     wait_between_readings,
@@ -114,7 +114,7 @@ def test_a_power_off_that_the_bmc_refuses_raises_without_waiting() -> None:
 def test_power_off_is_confirmed_only_by_consecutive_off_readings_two_seconds_apart(
     readings: list[tuple[float, Power]], confirmed: bool
 ) -> None:
-    assert is_confirmed_off([PowerReading(at, power, "") for at, power in readings]) is confirmed
+    assert is_power_confirmed([PowerReading(at, power, "") for at, power in readings], Power.OFF) is confirmed
 
 
 @pytest.mark.parametrize(("now", "paused"), [(100.0, [2.5]), (101.5, [1.0]), (110.0, []), (90.0, [2.5])])

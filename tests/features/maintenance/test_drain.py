@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.engine import journal_copies, planning, runs
+from pvefleet.engine import journal_copies, planning, reverts, runs
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.features.maintenance.checks import accepts_guests
 from pvefleet.features.maintenance.command import undrain_from_journals
@@ -406,4 +406,5 @@ def test_maintenance_mode_can_be_reverted_without_the_journal_of_the_node_that_e
 
     (known,) = journal_copies.read_runs(stage.process("elsewhere").run_context()).runs
 
-    assert [step.id for lane in runs.revert_lanes(known, Drain("pve02")) for step in lane.steps] == ["service/pve02"]
+    lanes = reverts.abort_lanes(runs.lanes_of(known.header, Drain("pve02")), known.entries)
+    assert [step.id for lane in lanes for step in lane.steps] == ["service/pve02"]
