@@ -45,12 +45,7 @@ class Endpoint:
     @property
     def is_loopback(self) -> bool:
         """Whether this is a loopback address. If so, a forwarder or tunnel listens there, not the server itself."""
-        if self.host == "localhost":
-            return True
-        try:
-            return ipaddress.ip_address(self.host).is_loopback
-        except ValueError:
-            return False
+        return ipaddress.ip_address(self.host).is_loopback if self.is_ip else self.host == "localhost"
 
 
 INTERACTIVE_TRANSPORT = "openssh-interactive"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 import re
 
 from pvefleet.core.inventory import Endpoint, NodeEntry
@@ -15,12 +14,12 @@ _BRACKETED = re.compile(r"\[([^\]]*)\](?::(.*))?\Z", re.DOTALL)
 
 def parse_endpoint(text: str, default_port: int) -> Endpoint:
     """Parse an address with an optional port. Raise ValueError, with the reason, if *text* is invalid."""
-    if is_ip(text):
+    if Endpoint(text, 0).is_ip:
         return Endpoint(text, default_port)
     bracketed = _BRACKETED.match(text)
     if bracketed:
         host, port = bracketed.group(1), bracketed.group(2)
-        if not is_ip(host) or ":" not in host:
+        if not Endpoint(host, 0).is_ip or ":" not in host:
             raise ValueError(f"[{host}] is not an IPv6 address")
         return Endpoint(host, default_port if port is None else _parse_port(port))
     host, colon, port = text.partition(":")
@@ -30,22 +29,13 @@ def parse_endpoint(text: str, default_port: int) -> Endpoint:
 
 def check_host(text: str) -> None:
     """Raise ValueError, with the reason, unless *text* is an IP address or a host name without a port."""
-    if is_ip(text):
+    if Endpoint(text, 0).is_ip:
         return
     if "@" in text:
         raise ValueError("an address must not contain a user name; set the user with the separate key 'user'")
     labels = text.removesuffix(".").split(".")
     if len(text) > 253 or not all(_LABEL.match(label) for label in labels) or labels[-1].isdigit():
         raise ValueError(f"{text!r} is neither an IP address nor a host name")
-
-
-def is_ip(text: str) -> bool:
-    """Check whether *text* is an IPv4 or IPv6 address. An IPv6 address may have a ``%zone``."""
-    try:
-        ipaddress.ip_address(text)
-    except ValueError:
-        return False
-    return True
 
 
 def check_port(number: int) -> None:
