@@ -94,11 +94,6 @@ class Entry:
         return self.why.removeprefix(_AWAITS) if is_waiting else ""
 
     @property
-    def owner(self) -> str:
-        """The operator who took over the run, for an entry of phase :data:`TAKEN`; otherwise empty."""
-        return self.why.partition(_BY)[2] if self.phase == TAKEN else ""
-
-    @property
     def goal(self) -> RunState | None:
         """Whether the attempt resumes, undoes or aborts the run, for an entry of phase :data:`TAKEN`."""
         goal = self.why.partition(_BY)[0] if self.phase == TAKEN else ""
