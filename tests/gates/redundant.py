@@ -12,6 +12,8 @@ REDUNDANT = {
         "Both cover the nodes of the guests to start, and the imports of an unreachable node are unknown."
     ),
     ("is_ha_not_disarmed", "crm_accepts_commands"): "crm_accepts_commands tests the same field of the CRM status.",
+    ("is_ha_settled", "no_resource_in_transition"): "Only for unread HA files, without which neither check passes.",
+    ("is_ha_settled", "no_resource_must_move"): "no_resource_must_move ends by calling no_resource_in_transition.",
     ("run_loses_no_data", "still_fits"): "still_fits evaluates the same overwrite_findings for the job to the target.",
     ("keeps_unconfigured_disks", "still_fits"): "still_fits looks for the same disks, but only a drain has that check.",
     ("has_stale_entry", "done"): "It is the negation of has_no_stale_entry, which makes the engine skip the step.",
