@@ -46,7 +46,7 @@ class ExpectedObjects:
         now = state_of(cluster, step, target) if before else None
         if target.key in self.replaced or before is None or now is None:
             return self.replaced.get(target.key, "")
-        if not now.identity:
+        if not now.identity or (must_exist and _is_out_of_reach(cluster, step)):
             return _why_missing(cluster, step, target) if must_exist and before.identity else ""
         if not before.identity:
             return f"{target.label} has been created since the plan was made"
@@ -57,6 +57,11 @@ class ExpectedObjects:
         return (
             f"{target.label} has been replaced by another {'snapshot' if target.snapshot else 'guest'} since the plan"
         )
+
+
+def _is_out_of_reach(cluster: Cluster, step: Step) -> bool:
+    """Check that *step* starts a task on an unreachable node. Such a revert is left out, whatever the poll lists."""
+    return any(command.queued and not cluster.responding_node(command.node) for command in commands_of(step))
 
 
 def _why_missing(cluster: Cluster, step: Step, target: Target) -> str:
