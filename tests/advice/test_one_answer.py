@@ -162,9 +162,14 @@ def test_a_timeout_of_the_facts_for_advice_leaves_the_risk_unchecked(lost_node: 
 def test_the_facts_for_advice_cost_a_healthy_cluster_no_follow_up_poll(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, Layout.THREE_NODES)
 
-    with patch.object(Fleet, "read_nodes", side_effect=AssertionError("follow-up poll")):
+    with (
+        patch.object(Fleet, "poll", autospec=True, side_effect=Fleet.poll) as polls,
+        patch.object(Fleet, "read_nodes", autospec=True, side_effect=Fleet.read_nodes) as round_trips,
+    ):
         for task in REPORTS:
             list(findings_of(task, cluster))
+
+    assert round_trips.call_count == polls.call_count > 0
 
 
 def test_a_refused_plan_cautions_before_it_advises_bringing_a_node_back(lost_node: Cluster) -> None:

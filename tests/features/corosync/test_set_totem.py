@@ -260,6 +260,13 @@ class SetTotemWithoutGate(SetTotem):
             )
 
 
+def ha_files_with_a_dead_crm() -> tuple[int, str, str]:
+    world = World(3)
+    world.add("vm:100", "pve02")
+    world.ha.manager_age = 600
+    return world._ha_files(world["pve01"])
+
+
 GATE_FAULTS: dict[str, Callable[[World], object]] = {
     "all_nodes_are_members": report_different_ring_id,
     "links_are_connected": lambda world: world.cut.add(("pve03", 1)),
@@ -267,7 +274,7 @@ GATE_FAULTS: dict[str, Callable[[World], object]] = {
     "pmxcfs_writable_on_all": lambda world: setattr(world["pve03"], "pmxcfs", "read-only"),
     "disk_space_on_all": lambda world: world["pve03"].overrides.update({"corosync-room": (0, "4096\n", "")}),
     "is_ha_settled": lambda world: [
-        node.overrides.update({"ha-files": (3, "", "cannot be read")}) for node in world.nodes.values()
+        node.overrides.update({"ha-files": ha_files_with_a_dead_crm()}) for node in world.nodes.values()
     ],
     "no_resource_in_transition": lambda world: [
         node.overrides.update({"ha-files": ha_files_during_recovery()}) for node in world.nodes.values()
