@@ -22,8 +22,6 @@ from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.host.machine import Machine
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.pve.ha import HA, HA_RECOVERIES, HaFailover
-from pvefleet.facts.quorum.memberships import EVIDENCE
-from pvefleet.facts.quorum.qnetd import QNETD, QnetdFacts
 from pvefleet.facts.runs.held_run import HeldRun
 from pvefleet.facts.section import STANDBYS, Login, OtherCluster
 from pvefleet.model import membership as members
@@ -42,6 +40,7 @@ if TYPE_CHECKING:
     from parsers.task_index import Task
     from pvefleet.core.evidence import Proof
     from pvefleet.facts.quorum.corosync import ConfFile
+    from pvefleet.facts.quorum.qnetd import QnetdFacts
     from pvefleet.model.guests.guest import Guest, GuestInventory
     from pvefleet.model.ha.state import HaModel
     from pvefleet.model.replicas.jobs import ReplicationView
@@ -189,6 +188,8 @@ class Cluster(ClusterFacts):
 
     def evidence_for(self, node: str) -> Proof | None:
         """Return the evidence that an offline node is down or alive; None if the node was not probed."""
+        from pvefleet.facts.quorum.memberships import EVIDENCE
+
         ask(BASE, EVIDENCE)
         return next((proof for proof in self.proofs if proof.node == node), None)
 
@@ -204,6 +205,8 @@ class Cluster(ClusterFacts):
     @property
     def qnetd_server(self) -> QnetdFacts | None:
         """The procedure's QNetd server as each node sees it; None if it was not probed."""
+        from pvefleet.facts.quorum.qnetd import QNETD
+
         ask(QNETD)
         return self.qnetd
 

@@ -11,7 +11,6 @@ from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.guests.room import HOST_RESOURCES, DeviceMapping, HostResources
 from pvefleet.facts.host.firewall import FIREWALL, Firewall
 from pvefleet.facts.host.network import NETWORK, NetworkFiles
-from pvefleet.facts.host.next_boot import NEXT_BOOT, NextBoot
 from pvefleet.facts.host.usage import STATISTICS, Statistics
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.pve.node_logins import NODE_LOGINS, TRANSFER_NETWORKS, NodeLogin, TransferNetworks
@@ -20,6 +19,7 @@ if TYPE_CHECKING:
     from parsers.apt_get_s import Upgrade
     from parsers.ip_addr import Interface
     from pvefleet.facts.guests.prerequisites import LocalFiles, Qemu
+    from pvefleet.facts.host.next_boot import NextBoot
 
 
 class NodeHost(NodeFacts):
@@ -65,6 +65,8 @@ class NodeHost(NodeFacts):
     @property
     def kernels(self) -> Seen[NextBoot]:
         """The running kernel, and the kernel that a reboot would start."""
+        from pvefleet.facts.host.next_boot import NEXT_BOOT
+
         return self[NEXT_BOOT]
 
     @property

@@ -9,7 +9,6 @@ from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.guests.room import ROOM, STORAGE_ERRORS, STORAGE_STATES, STORAGES
 from pvefleet.facts.host.usage import ROOT_DISK, RootDisk
 from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.facts.storage.ceph import CEPH, CephFacts
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES, MappedDevices
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES, LocalVolumes
 from pvefleet.facts.storage.volumes import VOLUMES, StorageVolumes
@@ -17,6 +16,7 @@ from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS, Dataset
 
 if TYPE_CHECKING:
     from parsers.pvesm_status import StorageStatus
+    from pvefleet.facts.storage.ceph import CephFacts
 
 
 class NodeStorage(NodeFacts):
@@ -82,6 +82,8 @@ class NodeStorage(NodeFacts):
     @property
     def ceph(self) -> CephFacts:
         """The node's Ceph daemons and, if it has a monitor, the answers of Ceph."""
+        from pvefleet.facts.storage.ceph import CEPH
+
         return self[CEPH]
 
     @property
