@@ -26,6 +26,7 @@ VIOLATIONS = {
     "layers": ("pvefleet.engine", "pvefleet.features.snapshots"),
     "features": ("pvefleet.features.guests", "pvefleet.features.snapshots"),
     "io": ("pvefleet.model", "pvefleet.transport"),
+    "model": ("pvefleet.features.ha", "pvefleet.facts.cluster_facts"),
     "subpackages": ("pvefleet.features.recovery.backup", "pvefleet.features.recovery.database"),
     "parsers-stand-alone": ("parsers", "pvefleet.core"),
     "parsers-users": ("pvefleet.cli.views", "parsers"),
@@ -55,7 +56,7 @@ def lint(tree: Path) -> subprocess.CompletedProcess[str]:
 def create_tree(tree: Path, imports: list[tuple[str, str]]) -> Path:
     """Create every package of the project in *tree*, with one importing module for each pair in *imports*."""
     shutil.copy(ROOT / "pyproject.toml", tree)
-    for package in PACKAGES:
+    for package in {*PACKAGES, *(imported for _, imported in imports)}:
         directory = tree / package.replace(".", "/")
         directory.mkdir(parents=True, exist_ok=True)
         (directory / "__init__.py").touch()
