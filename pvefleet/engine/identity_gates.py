@@ -46,7 +46,7 @@ class ExpectedObjects:
         now = state_of(cluster, step, target) if before else None
         if target.key in self.replaced or before is None or now is None:
             return self.replaced.get(target.key, "")
-        if not now.identity or (must_exist and _is_out_of_reach(cluster, step)):
+        if not now.identity:
             return _why_missing(cluster, step, target) if must_exist and before.identity else ""
         if not before.identity:
             return f"{target.label} has been created since the plan was made"
@@ -104,5 +104,8 @@ def targets_were_read(cluster: Cluster, *, step: Step, expected: ExpectedObjects
 
 def targets_are_as_planned(cluster: Cluster, *, step: Step, expected: ExpectedObjects, must_exist: bool) -> Verdict:
     """Check that no target of *step* is known to be another object than the plan saw."""
+    known = [target for target in checked_targets(step) if target.key in expected.states]
+    if must_exist and known and _is_out_of_reach(cluster, step):
+        return failed_permanently(_why_missing(cluster, step, known[0]))
     reasons = (expected.why_replaced(cluster, step, target, must_exist=must_exist) for target in checked_targets(step))
     return failed_permanently(why) if (why := next(filter(None, reasons), "")) else MET
