@@ -53,7 +53,7 @@ class HoldExpectedVotes(RepeatedChange):
 
         The operator's statements must remain true while this runs. It ends normally when an offline node rejoins. It
         ends with an error if the nodes are no longer confirmed down, or if one of them rejoined between two polls: a
-        node that is isolated again looks the same as one that is off, but the statement about it is no longer true.
+        node that is isolated again looks like a powered-off node, but the statement about it is no longer true.
         """
         first = run_change(fleet, self.procedure, options)
         if options.plan or first.exit_code:
