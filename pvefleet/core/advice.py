@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum, StrEnum, auto
+from itertools import pairwise
 
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.program import PROGRAM, arguments_after_program
 from pvefleet.core.statements import accept_option
 from pvefleet.core.stored_names import NOT_STORED
 from pvefleet.core.task_call import TaskCall
@@ -152,6 +154,18 @@ def accept_step(*keys: str, condition: str) -> NextStep:
 def remark(text: str) -> NextStep:
     """Return an explanation or a caution."""
     return NextStep(NextStepKind.REMARK, text)
+
+
+def restored_step(stored: NextStep) -> NextStep:
+    """Return a step from a journal, which has only its texts, with its call and the risks that it accepts.
+
+    The run may have been started under another program name, such as ``fab`` or ``python3 -m pvefleet``.
+    """
+    if stored.kind is NextStepKind.PVEFLEET:
+        words = shlex.split(stored.command)
+        return replace(stored, command=TaskCall("", *arguments_after_program(words)))
+    risks = (value for option, value in pairwise(stored.text.split()) if option == "--accept")
+    return replace(stored, accepts=tuple(risk.partition("=")[0] for risk in risks))
 
 
 def fix_parts(fix: Sequence[NextStep]) -> list[tuple[str, bool]]:

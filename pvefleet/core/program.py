@@ -26,6 +26,13 @@ def program_name(argv0: str) -> str:
     return path.name if path.name in _TASK_RUNNERS else NAME
 
 
+def arguments_after_program(words: list[str]) -> list[str]:
+    """Return the arguments of a command line that begins with any result of :func:`program_name`."""
+    if words[:2] == ["python3", "-m"]:
+        return words[3:]
+    return words[2:] if words[:1] == ["python3"] else words[1:]
+
+
 PROGRAM = program_name(sys.argv[0] if sys.argv else "")
 
 

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 import cattrs
 from cattrs.gen import make_dict_structure_fn, override
 
+from pvefleet.core.advice import NextStep, restored_step
 from pvefleet.core.stored_names import stored_keys
 
 T = TypeVar("T")
@@ -100,3 +101,7 @@ for _scalar in (str, int, float, bool):
     _CONVERTER.register_structure_hook(_scalar, _require)
 _CONVERTER.register_structure_hook_func(_is_collection, _collection)
 _CONVERTER.register_structure_hook_factory(is_dataclass, _record_hook)
+_step_hook = _record_hook(NextStep)
+_CONVERTER.register_structure_hook_func(
+    lambda kind: kind is NextStep, lambda data, kind: restored_step(_step_hook(data, kind))
+)

@@ -12,6 +12,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pvefleet.core.advice import NextStep, accept_step, pvefleet_step
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.codec import BadJournal, decode, encode
 
 
@@ -91,3 +94,19 @@ def test_journal_decoding_accepts_a_missing_field_only_if_it_has_a_default() -> 
 def test_journal_encoding_rejects_an_unsupported_type() -> None:
     with pytest.raises(TypeError, match="set has no place"):
         encode({1})
+
+
+@pytest.mark.parametrize("program", ["fab", "pvefleet", "python3 -m pvefleet", "python3 '/mnt/a b/pvefleet.pyz'"])
+def test_stored_advice_becomes_a_call_of_the_program_that_resumes_the_run(program: str) -> None:
+    call = TaskCall("guest.restore 105 --before", "2026-01-02 03:04")
+    stored = encode(pvefleet_step("Restore it", call)) | {"command": call.replace(PROGRAM, program, 1)}
+
+    step = decode(NextStep, stored)
+
+    assert (step.command, step.arguments) == (call, call.arguments)
+
+
+def test_stored_advice_still_declares_the_risks_that_it_accepts() -> None:
+    step = accept_step("GRS-W-0010:105", "OUT-W-0004", condition="If it is the right backup")
+
+    assert decode(NextStep, encode(step)).accepted_codes == ("GRS-W-0010", "OUT-W-0004")
