@@ -1,4 +1,7 @@
-"""A feature reads no section of the kernel. It asks the model instead."""
+"""A contract for import-linter: a feature reads no section of the kernel, and asks the model instead.
+
+A feature may import such a section to name it for its first poll, so a ban on the import would be too wide.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
 
-import pytest
+from importlinter import Contract, ContractCheck, output
 
 from pvefleet.facts.section import Section
 
@@ -40,23 +43,14 @@ def key_of(node: ast.AST) -> ast.expr | None:
     return None
 
 
-@pytest.mark.parametrize(
-    ("expression", "is_found"),
-    [
-        ("node[HA]", True),
-        ("node.get(HA)", True),
-        ("node.has(HA)", True),
-        ("HA in node.sections", True),
-        ("fleet.facts(HA)", False),
-    ],
-)
-def test_the_search_finds_each_form_of_a_read(expression: str, is_found: bool) -> None:
-    assert bool(list(foreign_reads(f"from pvefleet.facts.pve.ha import HA\n{expression}"))) is is_found
+class SharedSectionsContract(Contract):
+    """Report each line of a feature that reads a shared section."""
 
+    def check(self, graph, verbose):
+        paths = sorted(FEATURES.glob("*/**/*.py"))
+        found = [f"{path}:{line}" for path in paths for line in foreign_reads(path.read_text())]
+        return ContractCheck(kept=not found, metadata={"lines": found})
 
-@pytest.mark.slow
-def test_no_feature_reads_a_shared_section() -> None:
-    paths = (path.relative_to(FEATURES) for path in FEATURES.glob("*/**/*.py"))
-    found = [f"{path}:{line}" for path in paths for line in foreign_reads((FEATURES / path).read_text())]
-
-    assert found == [], "ask the model"
+    def render_broken_contract(self, check):
+        for line in check.metadata["lines"]:
+            output.print_error(f"{line} reads a shared section; ask the model instead")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import shutil
+import re
 import subprocess
 import sys
 import tomllib
@@ -43,7 +43,7 @@ def lint(tree: Path) -> subprocess.CompletedProcess[str]:
     """Run import-linter on *tree* with the contracts in the tree's pyproject.toml."""
     tool = Path(sys.executable).with_name("lint-imports")
     return subprocess.run(
-        [tool, "--no-logo", "--no-cache"],
+        [tool, "--no-logo", "--no-cache", *(f"--contract={name}" for name in VIOLATIONS)],
         cwd=tree,
         env={"COLUMNS": "300", "PATH": "/usr/bin:/bin"},
         capture_output=True,
@@ -55,7 +55,8 @@ def lint(tree: Path) -> subprocess.CompletedProcess[str]:
 
 def create_tree(tree: Path, imports: list[tuple[str, str]]) -> Path:
     """Create every package of the project in *tree*, with one importing module for each pair in *imports*."""
-    shutil.copy(ROOT / "pyproject.toml", tree)
+    settings = (ROOT / "pyproject.toml").read_text()
+    (tree / "pyproject.toml").write_text(re.sub(r"(?m)^contract_types = .*", "", settings))
     for package in {*PACKAGES, *(imported for _, imported in imports)}:
         directory = tree / package.replace(".", "/")
         directory.mkdir(parents=True, exist_ok=True)
@@ -75,9 +76,11 @@ def create_tree(tree: Path, imports: list[tuple[str, str]]) -> Path:
 @pytest.mark.slow
 def test_every_import_contract_can_be_broken(tmp_path: Path) -> None:
     """A contract whose modules were renamed would pass on any tree."""
-    output = lint(create_tree(tmp_path, [VIOLATIONS[contract["id"]] for contract in CONTRACTS["contracts"]])).stdout
+    # The project's own type of contract has its own test.
+    contracts = [contract for contract in CONTRACTS["contracts"] if contract["type"] != "shared_sections"]
+    output = lint(create_tree(tmp_path, [VIOLATIONS[contract["id"]] for contract in contracts])).stdout
 
-    assert [contract["id"] for contract in CONTRACTS["contracts"] if f"{contract['name']} BROKEN" not in output] == []
+    assert [contract["id"] for contract in contracts if f"{contract['name']} BROKEN" not in output] == []
 
 
 @pytest.mark.parametrize("name", ["layers", "features"])
