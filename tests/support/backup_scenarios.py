@@ -8,10 +8,10 @@ from typing import Any
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.objectives import GuestObjectives
+from pvefleet.facts.backup.backups import BACKUP_LIST
 from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.features.guests.sources.backups import BACKUP_LIST
 from pvefleet.features.status.check import check_report
 from pvefleet.features.status.sources.backup_keys import BACKUP_KEYS
 from tests.support.in_memory.state.backups import BackupStorage

@@ -92,4 +92,4 @@ def _held_guests(record: Any) -> Mapping[int, HeldGuest]:
 
 _SOURCE = Source(_NAME, _READ, 3, needs_pmxcfs=True, quick=True, inline=True)
 HELD_GUESTS = section_of(_SOURCE, RECORD, read_record, notes_only=True, is_shared=True)
-"""The recorded holds of the whole cluster, by VMID. :mod:`pvefleet.features.guests.owed` decides which have ended."""
+"""The recorded holds of the whole cluster, by VMID. :mod:`pvefleet.model.guests.owed` decides which have ended."""

@@ -72,4 +72,4 @@ def _starts(record: Any) -> Mapping[int, OwedStart]:
 
 _SOURCE = Source(_NAME, if_listed(RECORD, read_once(RECORD)), 3, needs_pmxcfs=True, quick=True, inline=True)
 OWED_STARTS = section_of(_SOURCE, RECORD, read_record, notes_only=True, is_shared=True)
-"""The recorded starts of the whole cluster, by VMID. :mod:`.guests.owed` decides which are still owed."""
+"""The recorded starts of the whole cluster, by VMID. :mod:`.model.guests.owed` decides which are still owed."""

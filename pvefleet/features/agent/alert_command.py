@@ -18,6 +18,7 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.journal_copies import KnownRun, read_runs
 from pvefleet.facts.advice_needs import CONFIRM_OWED_GUEST, FIND_OLD_VOLUMES, SALVAGE_DATA
 from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, SETTINGS_FILE, WAIVERS_FILE, Channel
+from pvefleet.facts.backup.backups import CACHED_BACKUP_LIST
 from pvefleet.features.agent.alerts.decision import Decision, after_delivery, decide
 from pvefleet.features.agent.alerts.outbox import Delivery, Outbox
 from pvefleet.features.agent.alerts.settings import AlertSettings, load_settings
@@ -25,7 +26,6 @@ from pvefleet.features.agent.alerts.shared_state import Message, read_shared_sta
 from pvefleet.features.agent.alerts.snapshot import is_cluster_readable, side_of, take_snapshot
 from pvefleet.features.agent.black_box_content import absent_nodes_ahead, writing_order
 from pvefleet.features.agent.report import AgentReport, AgentRow, AgentState
-from pvefleet.features.guests.sources.backups import CACHED_BACKUP_LIST
 from pvefleet.features.guests.sources.guest_volumes import GUEST_VOLUMES
 from pvefleet.features.status.check import check_report, checked_sections
 from pvefleet.features.status.check_report import CheckReport

@@ -2,7 +2,7 @@
 
 HA starts its guests once it is armed, and the nodes start the guests with ``onboot: 1`` while they boot. This run
 starts the rest, in startup order. Each step is complete by itself, so a new run can retry whatever has failed.
-A guest that the run leaves out is recorded as owed a start (:mod:`pvefleet.features.guests.owed`).
+A guest that the run leaves out is recorded as owed a start (:mod:`pvefleet.model.guests.owed`).
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, StartState
 from pvefleet.features.cluster_power import autostart, cluster_checks, cluster_steps, provider_order, shutdown_marker
 from pvefleet.features.cluster_power.startup_order import ClusterGuest, provider_level, start_groups
 from pvefleet.features.cluster_power.wanted_guests import LeftOut, left_out_guests, wanted_guests
-from pvefleet.features.guests import owed, start_checks
+from pvefleet.features.guests import start_checks
 from pvefleet.features.guests.backup import hold, standby
 from pvefleet.features.guests.comparison.compare import VOLUME_READS
 from pvefleet.features.guests.comparison.unconfigured import owed_without_config
@@ -50,6 +50,7 @@ from pvefleet.features.maintenance import ceph_steps
 from pvefleet.features.maintenance.ceph_steps import CephBefore
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
+from pvefleet.model.guests import owed
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.guests.ownership import unanimous_owners
 from pvefleet.model.replicas import unsalvaged

@@ -8,10 +8,11 @@ from dataclasses import dataclass, replace
 from pvefleet.facts.guests.owed_starts import OwedStart
 from pvefleet.facts.runs.last_shutdown import StartState
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
-from pvefleet.features.guests import owed, start_checks
+from pvefleet.features.guests import start_checks
 from pvefleet.features.guests.backup.other_site import site_held_for
 from pvefleet.features.guests.startup import startup_of
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests import owed
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.guests.identity import identity_of, is_another_guest
 from pvefleet.model.runs.last_shutdown import marker_of

@@ -21,7 +21,6 @@ from pvefleet.features.guests.backup.other_site import site_held_for
 from pvefleet.features.guests.backup.restore_tests import is_test_guest
 from pvefleet.features.guests.listing import selector_scope
 from pvefleet.features.guests.needs import Needs, needs_from_config
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.placement.target_node import TargetNode, target_node
 from pvefleet.features.guests.replicas.guest_age import known_since
 from pvefleet.features.guests.replicas.jobs import quorate_view
@@ -30,6 +29,7 @@ from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.evidence.last_write import LastWriteBounds, last_write_bounds
 from pvefleet.model.guests.guest import Guest, GuestInventory
+from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.ha.state import HaModel, ha_model_for_forecast, is_wanted_by_ha
 from pvefleet.model.quorum.departure import left_membership_at
 from pvefleet.model.quorum.timers import configured_timers, derive_timeouts

@@ -8,13 +8,14 @@ from pvefleet.core.advice import NextStep, manual_step, pvefleet_step, remark, s
 from pvefleet.core.formatting import selector_for, span
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.black_box import BLACK_BOX
+from pvefleet.facts.backup.backups import BACKUPS
+from pvefleet.facts.demand import if_polled
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.failover.decide import FailoverOptions
 from pvefleet.features.failover.starts import DEFAULT_START, StartPolicy, known_states
-from pvefleet.features.guests.backup.restore_points import restore_points
-from pvefleet.features.guests.sources.backups import BACKUPS
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.restore_points import restore_points
 
 READS = frozenset({BACKUPS, BLACK_BOX, HA})
 """A listing can take minutes, so it is read only after the other guests have started, or if none can be moved."""
@@ -22,7 +23,9 @@ READS = frozenset({BACKUPS, BLACK_BOX, HA})
 
 def restore_advice(cluster: Cluster, options: FailoverOptions, vmids: Sequence[int]) -> Iterator[NextStep]:
     """Yield which of the guests have a backup, and last the command that restores those."""
-    if not (vmids and cluster.responding_nodes and all(BACKUPS in node.sections for node in cluster.responding_nodes)):
+    with if_polled():
+        is_polled = cluster.was_polled(lambda node: node.newest_backups)
+    if not (vmids and is_polled):
         return
     points, lost = restore_points(cluster, BACKUPS), options.lost
     newest = {vmid: points.by_vmid[vmid][0].taken for vmid in vmids if vmid in points.by_vmid}

@@ -51,7 +51,7 @@ from pvefleet.features.failover.takeover_steps import (
     rollback_step,
     unlock_step,
 )
-from pvefleet.features.guests import owed, rescue
+from pvefleet.features.guests import rescue
 from pvefleet.features.guests.owed_steps import record_failover_step
 from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.steps import gates
@@ -60,6 +60,7 @@ from pvefleet.features.guests.steps.pending_imports import unread_import_finding
 from pvefleet.features.ha import release_guests
 from pvefleet.features.ha.release_guests import ResourceInError
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests import owed
 from pvefleet.model.nodes.black_box import last_seen_findings
 from pvefleet.model.quorum import departure
 from pvefleet.model.replicas.jobs import cluster_time

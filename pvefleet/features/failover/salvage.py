@@ -3,7 +3,7 @@
 Each volume gets a name that belongs to no guest, so replication no longer recognizes it and sends a full new replica. A
 snapshot or clone would not be enough, because the received stream replaces the volume with all its snapshots.
 
-The old volumes of a guest that was restored from a backup are renamed too (:mod:`.guests.old_volumes`).
+The old volumes of a guest that was restored from a backup are renamed too (:mod:`.model.copies.old_volumes`).
 """
 
 from __future__ import annotations
@@ -32,7 +32,6 @@ from pvefleet.engine.targets import Target
 from pvefleet.features.failover.logical_volumes import check_paths, new_paths
 from pvefleet.features.guests import rescue
 from pvefleet.features.guests.listing import selector_scope
-from pvefleet.features.guests.old_volumes import OldVolumes, old_volumes, volume_name
 from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.replicas.jobs import quorate_view, require_quorate_view
 from pvefleet.features.guests.replicas.last_copy import disks_missing_on_owner
@@ -42,6 +41,7 @@ from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.gates import known_pool
 from pvefleet.features.guests.steps.pending_imports import blocking_import_findings, no_import_pending, with_import_gate
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.old_volumes import OldVolumes, old_volumes, volume_name
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target, has_no_zfs
 from pvefleet.model.replicas.target_only import (
     Pool,

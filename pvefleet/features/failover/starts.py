@@ -11,12 +11,12 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.guests.backup.other_site import site_held_for
 from pvefleet.features.guests.needs import Needs
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.steps.downtime import impact_line
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
+from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.nodes.black_box import STALE_SECONDS, last_seen_at, last_seen_guests
 
 

@@ -13,7 +13,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
 from pvefleet.engine.steps import Step
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
-from pvefleet.features.guests import owed
 from pvefleet.features.guests.backup import hold
 from pvefleet.features.guests.listing import selector_scope
 from pvefleet.features.guests.owed_steps import forget_starts_step
@@ -21,6 +20,7 @@ from pvefleet.features.guests.selector import Candidate, TermKind, parse, select
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
+from pvefleet.model.guests import owed
 from pvefleet.model.runs.last_shutdown import pending_start_findings
 
 

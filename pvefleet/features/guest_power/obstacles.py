@@ -29,7 +29,6 @@ from pvefleet.features.guest_power.other_site import held_link
 from pvefleet.features.guest_power.premise import Action, PowerGuest
 from pvefleet.features.guests.backup.other_site import UNREAD_HOLDS
 from pvefleet.features.guests.locks.kinds import unlock_advice
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.placement.prerequisites import start_obstacles
 from pvefleet.features.guests.startup import startup_of
 from pvefleet.features.guests.steps import gates, pending_imports
@@ -40,6 +39,7 @@ from pvefleet.features.ha.stopped_services import why_lrm_cannot_act, why_no_crm
 from pvefleet.model.advice.common_cause import with_common_cause
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.guests.ownership import why_owners_are_unconfirmed
 from pvefleet.model.nodes.black_box import last_seen_guests
 from pvefleet.model.quorum.expected_votes import are_confirmed_down

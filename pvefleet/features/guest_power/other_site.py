@@ -16,10 +16,10 @@ from pvefleet.features.guest_power import checks
 from pvefleet.features.guest_power.premise import PowerGuest, Premise
 from pvefleet.features.guests.backup import hold, other_site, standby
 from pvefleet.features.guests.backup.other_site import SiteLink
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.steps import gates
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 

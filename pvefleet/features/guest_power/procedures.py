@@ -49,7 +49,7 @@ from pvefleet.features.guest_power.obstacles import (
 )
 from pvefleet.features.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
 from pvefleet.features.guest_power.sources.instances import GUEST_INSTANCES
-from pvefleet.features.guests import owed, rescue, start_checks
+from pvefleet.features.guests import rescue, start_checks
 from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.backup.other_site import require_not_held
 from pvefleet.features.guests.backup.restore_tests import is_test_guest
@@ -63,6 +63,7 @@ from pvefleet.features.guests.steps.guest_marks import is_lock_timeout
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.ha.resource_steps import ha_manager_node
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests import owed
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.node import ClusterNode
 

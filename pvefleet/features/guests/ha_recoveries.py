@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pvefleet.features.guests import owed
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests import owed
 from pvefleet.model.ha.node_selection import NodeLoads, balancing_nodes, placement_constraints
 from pvefleet.model.ha.possible_moves import moves_when_armed
 from pvefleet.model.ha.state import HaModel

@@ -11,10 +11,10 @@ from pvefleet.core.findings.held_guests import START_OWED
 from pvefleet.core.findings.rescue import FAIL_OVER
 from pvefleet.core.formatting import selector_for
 from pvefleet.facts.guests.owed_starts import OwedStart
-from pvefleet.features.guests import owed
 from pvefleet.features.guests.backup.hold_findings import held_guest_findings
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests import owed
 from pvefleet.model.runs.last_shutdown import pending_start_findings
 
 _NODE_UNREACHABLE = (

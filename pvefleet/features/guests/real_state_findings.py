@@ -30,10 +30,10 @@ from pvefleet.facts.guests.machine_states import (
     MachineState,
     MachineStates,
 )
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
+from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.ha.state import is_wanted_by_ha
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.runs.last_shutdown import is_start_pending

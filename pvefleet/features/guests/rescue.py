@@ -2,7 +2,7 @@
 
 Everything is derived from the cluster, so it also holds after HA's recovery, after a manual ``mv``, and on another
 workstation. A replicated guest is recognized by its job, which has not succeeded since the guest moved. Any other
-guest is known from the record that ``guest.failover`` and ``guest.restore`` write (:mod:`.guests.owed`), from
+guest is known from the record that ``guest.failover`` and ``guest.restore`` write (:mod:`.model.guests.owed`), from
 the black box while its node is down, or from the CRM's journal (:mod:`pvefleet.features.guests.ha_recoveries`).
 """
 
@@ -21,12 +21,14 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.guests.unsynced_replicas import unsynced_replicas
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
-from pvefleet.features.guests import ha_recoveries, old_volumes, owed
+from pvefleet.features.guests import ha_recoveries
 from pvefleet.features.guests.replicas.lost_disks import guests_without_disks
 from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies import old_volumes
+from pvefleet.model.guests import owed
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.nodes.black_box import last_seen_guests
 from pvefleet.model.replicas import unsalvaged

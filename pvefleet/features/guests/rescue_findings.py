@@ -18,10 +18,10 @@ from pvefleet.core.findings.rescue import (
 )
 from pvefleet.core.formatting import listed
 from pvefleet.facts.advice_needs import RECENT_BOOT_SECONDS
-from pvefleet.features.guests.old_volumes import old_volumes
 from pvefleet.features.guests.rescue import RescuedGuest, Stage, moved_guests, rescued_guests, start_command
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.old_volumes import old_volumes
 from pvefleet.model.replicas.jobs import effective_target
 from pvefleet.model.replicas.unreplicated import begins_with_protection, protection_fix
 

@@ -11,9 +11,9 @@ from pvefleet.core.findings.unexplained_data import UNEXPLAINED_DISKS
 from pvefleet.features.guests.comparison.compare import compare_with_config
 from pvefleet.features.guests.comparison.findings import discrepancy_findings, doubt_findings
 from pvefleet.features.guests.comparison.staleness import awaits_verification
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
+from pvefleet.model.guests.owed import held_guests
 
 CODES: frozenset[str] = frozenset(
     {UNEXPLAINED_DISKS, GUEST_RUNS_OUTSIDE_CLUSTER, RUNS_ON_SEVERAL_NODES, RUNS_WITHOUT_CONF, GUEST_OPTIONS_MISSING}

@@ -10,10 +10,10 @@ from pvefleet.engine.steps import ActionStep
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.features.guests.backup import standby
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.ha.disarm_steps import armed_model
 from pvefleet.features.ha.resource_steps import STARTED, settings_of
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.verdict import MET, Verdict, failed_permanently
 
 

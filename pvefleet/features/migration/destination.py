@@ -30,9 +30,8 @@ from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.failover.decide import why_left_to_ha
 from pvefleet.features.failover.decision import Risk
 from pvefleet.features.failover.from_replica import ReplicaRecovery, plan_replica_recovery
-from pvefleet.features.guests import owed, startup
+from pvefleet.features.guests import startup
 from pvefleet.features.guests.needs import Needs
-from pvefleet.features.guests.old_volumes import old_volumes
 from pvefleet.features.guests.placement import transfer_fit
 from pvefleet.features.guests.placement.fit import Doubt, Fit, Need, Obstacle
 from pvefleet.features.guests.placement.migration_volumes import (
@@ -57,6 +56,8 @@ from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.replication import run_checks
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.old_volumes import old_volumes
+from pvefleet.model.guests import owed
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.ha.state import HaModel
 from pvefleet.model.nodes.releases import CONNTRACK_SINCE, release_of

@@ -10,13 +10,13 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
-from pvefleet.features.guests import owed
 from pvefleet.features.guests.listing import selector_scope
 from pvefleet.features.guests.owed_steps import forget_failover_step
 from pvefleet.features.guests.selector import parse, select
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
+from pvefleet.model.guests import owed
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,7 +33,7 @@ from pvefleet.facts.pve.ha import HA_RECOVERIES
 from pvefleet.features.failover import from_replica
 from pvefleet.features.failover.data_loss import worst_loss
 from pvefleet.features.failover.from_replica import ReplicaRecovery
-from pvefleet.features.guests import owed, rescue
+from pvefleet.features.guests import rescue
 from pvefleet.features.guests.owed_steps import forget_failover_step
 from pvefleet.features.guests.placement.prerequisites import migration_doubts
 from pvefleet.features.guests.placement.replica_fit import (
@@ -71,6 +71,7 @@ from pvefleet.features.migration.steps import (
 from pvefleet.features.replication.run import run_job_step, wait_for_runs_step
 from pvefleet.features.replication.steps import enable_step
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests import owed
 from pvefleet.model.nodes.releases import release_of
 from pvefleet.model.runs import detached_tasks as detached
 from pvefleet.model.verdict import Check, first_unmet

@@ -22,7 +22,6 @@ from pvefleet.core.findings.replication import (
 )
 from pvefleet.facts.observation import ProblemKind, polled
 from pvefleet.features.guests.backup.hold_findings import held_guest_findings
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.replicas.coverage import coverage_findings
 from pvefleet.features.guests.rescue_findings import advice_for_jobs, with_way_back
 from pvefleet.features.replication.findings import configuration_findings, file_findings, job_findings, source_findings
@@ -30,6 +29,7 @@ from pvefleet.features.replication.report import JobRow, JobState, JobStateCount
 from pvefleet.features.replication.rows import job_rows
 from pvefleet.features.reporting.fields import common_fields, sort_by_severity
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.ha.rules import allowed_nodes_by_sid
 from pvefleet.model.membership import Membership
 from pvefleet.model.nodes.black_box import last_seen_findings

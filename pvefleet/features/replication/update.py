@@ -21,7 +21,6 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.features.guests import rescue
 from pvefleet.features.guests.comparison.compare import VOLUME_READS, compare_with_config
 from pvefleet.features.guests.comparison.findings import data_finding
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.placement.replica_fit import (
     REPLICA_READS,
     deletion_notes,
@@ -36,6 +35,7 @@ from pvefleet.features.guests.steps.copy_estimate import longest_replication
 from pvefleet.features.replication.job_schedule import schedule_findings
 from pvefleet.features.replication.steps import disable_step, enable_step, update_step
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.replicas.jobs import JobPlace, effective_target
 
 

@@ -21,6 +21,7 @@ from pvefleet.core.findings.restore_tests import LAST_RESTORE_TEST_FAILED
 from pvefleet.core.formatting import duration, span, utc_time
 from pvefleet.core.storage.types import is_sharing_unknown
 from pvefleet.facts.agent.black_box import BLACK_BOX
+from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
@@ -43,7 +44,6 @@ from pvefleet.features.guests.placement.node_fit import can_recover
 from pvefleet.features.guests.placement.target_node import TargetNode, target_node
 from pvefleet.features.guests.provider_findings import explain_lost_quorum, lost_storage_findings
 from pvefleet.features.guests.providers import current_providers, keeps_quorum, outage_of
-from pvefleet.features.guests.sources.backups import BACKUPS
 from pvefleet.features.guests.sources.trials import RESTORE_TESTS, TrialOutcome, TrialResult
 from pvefleet.features.ha.forecast import OutcomeKind
 from pvefleet.features.ha.manual_moves import undecided_targets
@@ -158,8 +158,8 @@ def estimated_restore_seconds(size: int) -> int:
 def unread_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each ZFS listing, backup listing and record of restore tests that could not be read."""
     for node in cluster.responding_nodes:
-        yield from unread_source_findings(node, polled(*node.zfs_failures, node[BACKUPS], node[RESTORE_TESTS]))
-        if node[BACKUPS].or_none and (unread_storages := ", ".join(node[BACKUPS].value.unread)):
+        yield from unread_source_findings(node, polled(*node.zfs_failures, node.newest_backups, node[RESTORE_TESTS]))
+        if node.newest_backups.or_none and (unread_storages := ", ".join(node.newest_backups.value.unread)):
             message = f"{node.name} could not list the backups on storage {unread_storages}"
             yield kinds.BACKUPS_UNREAD.finding(node.name, message)
 

@@ -9,10 +9,10 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
 from pvefleet.core.storage.types import is_shared
+from pvefleet.facts.backup.backups import RestorePoint, Verification
 from pvefleet.features.failover.forecast import start_obstacles
 from pvefleet.features.guests.backup.backups import disks_outside_backup, job_coverage, newest_backups
 from pvefleet.features.guests.placement.fit import Need
-from pvefleet.features.guests.sources.backups import BACKUPS, RestorePoint, Verification
 from pvefleet.features.runbooks.drill_providers import StorageLoss
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
@@ -72,7 +72,7 @@ def _job_targets(cluster: Cluster, node: str, excluded: Collection[str]) -> dict
 def why_backups_are_unknown(cluster: Cluster, guest: Guest, loss: StorageLoss) -> tuple[str, ...]:
     """Return why a guest without a remaining backup is not known to be lost; empty if all backups were listed."""
     if not cluster.is_config_only:
-        listings = (node[BACKUPS] for node in cluster.nodes if node.name != guest.node)
+        listings = (node.newest_backups for node in cluster.nodes if node.name != guest.node)
         is_complete = all(listing.is_read and not listing.value.unread for listing in listings)
         return () if is_complete else ("some backup storages could not be read",)
     # A manual backup may exist, or a directory that is copied elsewhere.

@@ -16,11 +16,9 @@ from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.findings.kind import Kind, PlaceholderValue
 from pvefleet.core.formatting import listed
 from pvefleet.core.objectives import GuestObjectives
-from pvefleet.features.guests.backup.restore_points import restore_points
 from pvefleet.features.guests.backup.restore_tests import last_test_of_config
 from pvefleet.features.guests.placement.node_fit import can_start
 from pvefleet.features.guests.placement.target_node import target_node
-from pvefleet.features.guests.sources.backups import RESTORE_POINTS
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.features.recovery.guest_restore import originals
 from pvefleet.features.recovery.guest_restore.choice import Choice, ChosenBackup, newest_points
@@ -33,6 +31,7 @@ from pvefleet.features.runbooks import drill_fixes as fixes
 from pvefleet.features.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, GuestListSource, LostSite
 from pvefleet.features.status.guest_objectives import checked_guests
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.restore_points import node_listings, restore_points
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
@@ -169,7 +168,7 @@ class _SiteDrill:
     def _check_listing(self, listing: Cluster) -> bool:
         """Return whether all backups of the other cluster were listed, and add a finding for each gap."""
         storage = self.source.backups
-        values = (value for node in listing.responding_nodes if (value := node[RESTORE_POINTS].or_none))
+        values = node_listings(listing)
         copies = (copy for value in values for copy in value.listings if copy.storage == storage)
         if any(copy.shared and copy.backups is not None for copy in copies):
             return True

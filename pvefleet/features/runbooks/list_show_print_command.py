@@ -11,8 +11,8 @@ from pvefleet.cli.views.translation import _, translator
 from pvefleet.core.errors import Refused, SourceUnread, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.engine.acceptance import assess_risks, require_valid_accepts
+from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.features.guests.sources.backups import BACKUPS
 from pvefleet.features.reporting.fields import cluster_name, common_fields, sort_by_severity
 from pvefleet.features.runbooks import matching
 from pvefleet.features.runbooks.filled import FilledRunbook

@@ -11,7 +11,6 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import NodeEntry, Standby
 from pvefleet.features.guests.backup import other_site
 from pvefleet.features.guests.backup.restore_tests import guest_identity
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.startup import start_rank
 from pvefleet.features.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.features.recovery.guest_restore.native import native_commands
@@ -21,6 +20,7 @@ from pvefleet.features.recovery.guest_restore.takeover import mapped_backup
 from pvefleet.features.runbooks.values import GuestValue, NodeValue
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.owed import held_guests
 
 NONE = "none"
 """The value of a parameter with an empty list. A parameter cannot be empty."""

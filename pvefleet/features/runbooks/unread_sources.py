@@ -15,7 +15,6 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.findings.runbooks import RUNBOOK_SAFETY_SOURCE_UNREAD, RUNBOOK_SOURCE_UNREAD
 from pvefleet.facts.observation import NOT_KEPT, ProblemKind, Seen, observations_in, polled
-from pvefleet.features.guests.sources.backups import BACKUPS
 from pvefleet.features.runbooks.runbook import ParameterKind, Runbook
 from pvefleet.model.ceph.health import osd_hosts
 from pvefleet.model.cluster import Cluster
@@ -154,8 +153,8 @@ def _ceph_tree(cluster: Cluster) -> Iterable[_Failure]:
 
 def _backups(cluster: Cluster) -> Iterator[_Failure]:
     for node in cluster.responding_nodes:
-        yield from _failed(node, (node[BACKUPS],))
-        for storage in node[BACKUPS].value.unread if node[BACKUPS].or_none else ():
+        yield from _failed(node, (node.newest_backups,))
+        for storage in node.newest_backups.value.unread if node.newest_backups.or_none else ():
             yield node.name, f"cannot list the backups on storage {storage} from {node.name}"
 
 

@@ -14,7 +14,6 @@ from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.failover.starts import DEFAULT_START, StartPolicy, is_wanted_running, known_states
 from pvefleet.features.guests.backup.backups import newest_backups
 from pvefleet.features.guests.needs import needs_from_config
-from pvefleet.features.guests.owed import held_guests, left_volumes
 from pvefleet.features.guests.rescue import moved_guests
 from pvefleet.features.guests.sources.archive_configs import excluded_disks
 from pvefleet.features.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_rank
@@ -27,6 +26,7 @@ from pvefleet.features.runbooks.unread_sources import placement_failures
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.owed import held_guests, left_volumes
 from pvefleet.model.ha.rule_conflicts import kept_together
 from pvefleet.model.ha.rules import all_constraints
 from pvefleet.model.nodes.releases import pve_release

@@ -13,6 +13,7 @@ from pvefleet.core.findings.guests import SNAPSHOT_EXEMPTION_IGNORED, SNAPSHOTS_
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.formatting import count, span
 from pvefleet.core.objectives import GuestObjectives
+from pvefleet.facts.backup.backups import BACKUP_LIST
 from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupJob
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
@@ -27,7 +28,6 @@ from pvefleet.features.guests.backup.backups import (
 )
 from pvefleet.features.guests.placement.fit import Obstacle
 from pvefleet.features.guests.placement.prerequisites import backup_obstacles
-from pvefleet.features.guests.sources.backups import BACKUP_LIST
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.reporting.fields import cluster_name
 from pvefleet.features.snapshots.listing import snapshot_origin

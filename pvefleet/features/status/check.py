@@ -16,6 +16,7 @@ from pvefleet.core.findings.replication import NOT_REPLICATED
 from pvefleet.core.objectives import NO_OBJECTIVES, GuestObjectives
 from pvefleet.core.subject import normalize_subject
 from pvefleet.core.task_call import TaskCall
+from pvefleet.facts.backup.backups import BACKUP_LIST
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
@@ -32,7 +33,6 @@ from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 from pvefleet.features.guests.comparison.findings import unexplained_data_findings
 from pvefleet.features.guests.findings import guest_findings
 from pvefleet.features.guests.placement.transfer_fit import transfer_network_findings
-from pvefleet.features.guests.sources.backups import BACKUP_LIST
 from pvefleet.features.guests.sources.guest_volumes import GUEST_VOLUMES
 from pvefleet.features.guests.sources.rebuild import REBUILD
 from pvefleet.features.ha.best_practices import best_practice_findings

@@ -20,9 +20,9 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.backup import other_site, standby
 from pvefleet.features.guests.backup.other_site import SiteGuest, SiteGuests, SiteLink
 from pvefleet.features.guests.backup.standby import InstancePair
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.guests.ownership import reported_guests
 from pvefleet.model.nodes.unreachable import has_answered_login, is_unpinned
 from pvefleet.model.runs.last_shutdown import is_start_pending

@@ -21,6 +21,8 @@ _NETWORK_DEVICE = re.compile(r"net[0-9]+")
 
 GuestIdentity = Mapping[str, str]
 """The identifying properties that a guest has, by the name under which run journals store them."""
+REPLACING_HOLDER = "guest.restore"
+"""This holder removes and replaces the configuration of a held guest, so the guest's identity can change."""
 
 
 def guest_uid(conf: GuestConf) -> str:

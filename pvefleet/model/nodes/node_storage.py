@@ -16,6 +16,7 @@ from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS, Dataset
 
 if TYPE_CHECKING:
     from parsers.pvesm_status import StorageStatus
+    from pvefleet.facts.backup.backups import BackupStorages
     from pvefleet.facts.storage.ceph import CephFacts
 
 
@@ -85,6 +86,13 @@ class NodeStorage(NodeFacts):
         from pvefleet.facts.storage.ceph import CEPH
 
         return self[CEPH]
+
+    @property
+    def newest_backups(self) -> Seen[BackupStorages]:
+        """The newest backup of each guest on each storage that the node can read."""
+        from pvefleet.facts.backup.backups import BACKUPS
+
+        return self[BACKUPS]
 
     @property
     def zfs_snapshot_sizes(self) -> Seen[Mapping[str, int]]:

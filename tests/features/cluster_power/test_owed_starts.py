@@ -11,8 +11,8 @@ from pvefleet.features.cluster_power import cluster_command
 from pvefleet.features.cluster_power.shutdown_cluster import ShutdownCluster
 from pvefleet.features.cluster_power.start_cluster import StartCluster
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
-from pvefleet.features.guests import owed
 from pvefleet.features.guests.owed_program import RECORD
+from pvefleet.model.guests import owed
 from tests.released.files import releases_with
 from tests.released.journals import InterruptedRun, install_run_files, run_until_killed
 from tests.support.in_memory.stage import Stage

@@ -10,9 +10,9 @@ import pytest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.facts.guests.held import HeldGuest
 from pvefleet.facts.guests.owed_starts import OwedStart
-from pvefleet.features.guests import owed
 from pvefleet.features.guests.backup import hold_program
 from pvefleet.features.guests.owed_findings import owed_guest_findings
+from pvefleet.model.guests import owed
 from pvefleet.model.guests.identity import is_another_guest
 from tests.released.files import releases_with
 from tests.support.in_memory.node import NOW

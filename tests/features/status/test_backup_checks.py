@@ -12,15 +12,15 @@ from pvefleet.cli.on_node import replay_fleet
 from pvefleet.core.errors import ExitCode, UnreachableReason
 from pvefleet.core.inventory import Policy
 from pvefleet.core.objectives import GuestObjectives
+from pvefleet.facts.backup.backups import BACKUP_LIST, CACHED_BACKUP_LIST
 from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS
 from pvefleet.facts.cluster import script_for_sections
 from pvefleet.facts.replay import recording
 from pvefleet.features.guests.backup.backups import BackupState, backup_times
-from pvefleet.features.guests.backup.restore_points import restore_points
-from pvefleet.features.guests.sources.backups import BACKUP_LIST, CACHED_BACKUP_LIST
 from pvefleet.features.status.check import check_report, checked_sections
 from pvefleet.features.status.check_command import run_checks
 from pvefleet.features.status.check_report import Waiver
+from pvefleet.model.copies.restore_points import restore_points
 from pvefleet.transport.environment import Environment
 from tests.support.backup_scenarios import (
     DAY,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from unittest.mock import Mock, patch
 
+from pvefleet.facts.backup.backups import RESTORE_POINTS
 from pvefleet.facts.guests.held import RECORD
 from pvefleet.facts.guests.room import STORAGE_STATES
 from pvefleet.facts.host import machine
@@ -12,7 +13,6 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
 from pvefleet.features.failover.start_steps import EJECT_MISSING_MEDIA
-from pvefleet.features.guests.sources.backups import RESTORE_POINTS
 from pvefleet.features.recovery.guest_restore import trial_program
 from pvefleet.features.recovery.sources.node_restore import HELD_VOLUMES
 from pvefleet.features.snapshots.sources.qemu_versions import QEMU_VERSIONS

@@ -10,14 +10,14 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from parsers.storage_cfg import Storage
+from pvefleet.facts.backup.backups import BACKUP_LIST, BACKUPS, BackupScope, RestorePoint, Verification
 from pvefleet.facts.backup.jobs import BackupAttempt, BackupJob
 from pvefleet.facts.demand import if_polled
 from pvefleet.facts.observation import Seen
-from pvefleet.features.guests.backup.restore_points import ListingGap, RestorePoints, restore_points
 from pvefleet.features.guests.sources.archive_configs import excluded_disks
-from pvefleet.features.guests.sources.backups import BACKUP_LIST, BACKUPS, BackupScope, RestorePoint, Verification
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.restore_points import ListingGap, RestorePoints, restore_points
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.guests.identity import creation_time
 from pvefleet.model.node import ClusterNode
@@ -80,7 +80,7 @@ def newest_backups(
 
     Backups that only *excluded_node* lists are ignored, and so are those on *excluded_storages*.
     """
-    scope = BACKUPS if any(BACKUPS in node.sections for node in cluster.nodes) else BACKUP_LIST
+    scope = BACKUPS if cluster.was_polled(lambda node: node.newest_backups) else BACKUP_LIST
     newest: dict[int, tuple[str, RestorePoint]] = {}
     for point in _own_points(cluster, scope):
         readers = [node for node in point.nodes if node != excluded_node]

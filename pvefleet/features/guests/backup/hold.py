@@ -21,11 +21,11 @@ from pvefleet.engine.steps import ActionOptions, ActionStep, OnResume
 from pvefleet.engine.targets import guest_targets
 from pvefleet.facts.guests.held import RECORD, HeldGuest
 from pvefleet.features.guests.backup.hold_program import LOCKS
-from pvefleet.features.guests.owed import ended_holds
 from pvefleet.features.guests.placement.replica_fit import reenabling_loses_no_data
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
+from pvefleet.model.guests.owed import ended_holds
 from pvefleet.model.ha.state import is_natively_disarmed
 from pvefleet.model.verdict import MET, Check, Verdict, unmet
 

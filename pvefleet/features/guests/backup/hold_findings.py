@@ -10,11 +10,11 @@ from pvefleet.core.findings.held_guests import DISCARD_HOLD, GUESTS_HELD, HOLD_O
 from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.guests.held import RECORD, HeldGuest
-from pvefleet.features.guests.backup.hold_program import REPLACING_HOLDER
 from pvefleet.features.guests.comparison.unconfigured import recorded_data_findings
-from pvefleet.features.guests.owed import ended_holds, held_guests
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests.identity import REPLACING_HOLDER
+from pvefleet.model.guests.owed import ended_holds, held_guests
 from pvefleet.model.guests.ownership import owners_in, reported_guests
 
 _PARTLY_HELD = (

@@ -26,7 +26,7 @@ from pvefleet.features.guests.backup.etc_pve_on_node import (
     split_snapshots,
     write_record,
 )
-from pvefleet.model.guests.identity import is_another_guest
+from pvefleet.model.guests.identity import REPLACING_HOLDER, is_another_guest
 
 RECORD = "pvefleet-held-guests.json"
 LOCKS = ("domain-ha", "file-replication_cfg", "file-vzdump_cron", "file-jobs_cfg")
@@ -34,8 +34,6 @@ LOCKS = ("domain-ha", "file-replication_cfg", "file-vzdump_cron", "file-jobs_cfg
 _HA, _REPLICATION, _JOBS, _CRON = "ha/resources.cfg", "replication.cfg", "jobs.cfg", "vzdump.cron"
 SAVED_HA_STATES = "ha/pvefleet-states"
 """The states that HA gets back when it is armed; see :mod:`pvefleet.features.ha.saved_states`."""
-REPLACING_HOLDER = "guest.restore"
-"""This holder removes and replaces the configuration of a held guest, so the guest's identity can change."""
 _STAND_IN = "pvefleet-hold-"
 """Begins the ID of a job that backs up a pool's other guests while a hold disables the pool's job."""
 _CRON_MARK = "# pvefleet-hold: the next job replaces the one above while pvefleet holds some of its guests\n"

@@ -19,11 +19,11 @@ from pvefleet.facts.backup.takeovers import Takeover
 from pvefleet.facts.guests.held import HeldGuest
 from pvefleet.facts.observation import Seen
 from pvefleet.features.guests.backup.restore_tests import guest_identity, is_test_guest
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.ha.state import is_wanted_by_ha
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 

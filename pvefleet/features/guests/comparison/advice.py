@@ -8,13 +8,13 @@ from collections.abc import Sequence
 from pvefleet.core.advice import Fix, NextStep, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
+from pvefleet.facts.backup.backups import RestorePoint
 from pvefleet.features.guests.comparison import disks
 from pvefleet.features.guests.comparison.model import Comparison, Difference, GuestVolume
 from pvefleet.features.guests.comparison.staleness import awaits_verification, is_from_rebuild, newer_backup
 from pvefleet.features.guests.comparison.volumes import list_volumes, volume_key
 from pvefleet.features.guests.locks.removal import CONFIG_DIRECTORIES
 from pvefleet.features.guests.sources.archive_configs import ArchiveConfig
-from pvefleet.features.guests.sources.backups import RestorePoint
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
+from pvefleet.facts.backup.backups import BACKUP_LIST, RestorePoint
 from pvefleet.facts.demand import ask, if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
@@ -27,12 +28,11 @@ from pvefleet.features.guests.comparison.staleness import (
     newer_backup,
 )
 from pvefleet.features.guests.comparison.volumes import VolumeListing, list_volumes
-from pvefleet.features.guests.owed import held_guests
-from pvefleet.features.guests.sources.backups import BACKUP_LIST, RestorePoint
 from pvefleet.features.guests.sources.guest_volumes import GUEST_VOLUMES
 from pvefleet.features.guests.sources.rebuild import REBUILD
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.nodes.outside_hosts import STANDING_DESCRIPTIONS
 
 INSTANCE_READS: frozenset[Section] = frozenset({GUESTS, GUEST_CONFIGS, HELD_GUESTS})

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from parsers.guest_conf import GuestConf
+from pvefleet.facts.backup.backups import RestorePoint
 from pvefleet.features.guests.backup.restore_tests import guest_identity
 from pvefleet.features.guests.comparison.model import Difference, Discrepancy, GuestVolume
 from pvefleet.features.guests.comparison.staleness import (
@@ -15,7 +16,6 @@ from pvefleet.features.guests.comparison.staleness import (
 )
 from pvefleet.features.guests.comparison.volumes import VolumeKey, list_volumes, referenced_keys, volume_key
 from pvefleet.features.guests.sources.archive_configs import ArchiveConfig, ArchiveDisk, DiskContent
-from pvefleet.features.guests.sources.backups import RestorePoint
 from pvefleet.features.guests.volume_users import users_of
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster

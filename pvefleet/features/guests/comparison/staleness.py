@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+from pvefleet.facts.backup.backups import BACKUP_LIST, RESTORE_POINTS, RestorePoint
 from pvefleet.facts.demand import if_polled
 from pvefleet.facts.observation import Seen
-from pvefleet.features.guests.backup.restore_points import RestorePoints, restore_points
-from pvefleet.features.guests.owed import held_guests
-from pvefleet.features.guests.sources.backups import BACKUP_LIST, RESTORE_POINTS, RestorePoint
 from pvefleet.features.guests.sources.rebuild import REBUILD, Rebuild
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.restore_points import RestorePoints, restore_points
+from pvefleet.model.guests.owed import held_guests
 
 HOLDER = "node.restore"
 """The holder of guests whose disks are not verified. A repair of the database from a backup uses it too."""

@@ -12,10 +12,10 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.unexplained_data import DATA_WITHOUT_CONFIG
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.guests.owed_starts import OwedStart
-from pvefleet.features.guests import owed
 from pvefleet.features.guests.comparison.staleness import is_recent
 from pvefleet.features.guests.sources.guest_volumes import GUEST_VOLUMES
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests import owed
 
 _GIVE_UP = pvefleet_step(
     "stop reporting it here", TaskCall("guest.start {subject} --discard"), condition="If the guest is no longer needed"

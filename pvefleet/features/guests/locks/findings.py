@@ -15,10 +15,10 @@ from pvefleet.core.findings.guests import (
 )
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.locks.kinds import HIBERNATED, UNFINISHED, needs_rollback, unlock_advice
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.owed import held_guests
 
 _SNAPSHOT_LOCKS = frozenset({"snapshot", "snapshot-delete"})
 _UNLOCK = "remove the lock (the command first checks that no task is using the guest)"

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.node import Node
+from pvefleet.facts.backup.backups import RestorePoint
 from pvefleet.facts.cluster import NodeReading, facts_script, read_node
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.sources import Answers
@@ -15,7 +16,6 @@ from pvefleet.features.guests.sources.archive_configs import (
     archive_configs_source,
     parse_archive_configs,
 )
-from pvefleet.features.guests.sources.backups import RestorePoint
 
 _MAX_PER_ROUND = 500
 """Keeps the script of a node below the kernel's limit for one argument."""

@@ -21,17 +21,17 @@ from pvefleet.core.findings.restore_points import SECOND_STORAGE_FIX
 from pvefleet.core.formatting import utc_time
 from pvefleet.core.node_runtime.allow_list.lines import without_digits
 from pvefleet.core.task_call import TaskCall
+from pvefleet.facts.backup.backups import RESTORE_POINTS, KeyState, RestorePoint, Verification
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.features.guests.backup.backups import job_coverage
-from pvefleet.features.guests.backup.restore_points import restore_points
 from pvefleet.features.guests.sources.archive_configs import ArchiveConfig, ArchiveDisk
-from pvefleet.features.guests.sources.backups import RESTORE_POINTS, KeyState, RestorePoint, Verification
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.restore_points import restore_points
 
 READS = frozenset({GUESTS, GUEST_CONFIGS, BACKUP_JOBS, RESTORE_POINTS, HELD_GUESTS})
 _RETRY_FIX = (

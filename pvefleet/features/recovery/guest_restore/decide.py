@@ -16,11 +16,8 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.facts.backup import takeovers
 from pvefleet.features.failover.starts import DEFAULT_START, forecast_states, is_wanted_running, known_states
-from pvefleet.features.guests import owed
 from pvefleet.features.guests.backup import hold, other_site, standby
 from pvefleet.features.guests.needs import Needs, needs_from_config
-from pvefleet.features.guests.old_volumes import own_local_volumes
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.selector import named_vmids, parse
 from pvefleet.features.guests.sources.archive_configs import ArchiveDisk, DiskContent
 from pvefleet.features.guests.startup import start_rank
@@ -33,7 +30,10 @@ from pvefleet.features.recovery.guest_restore.placement import Placement, Placer
 from pvefleet.features.recovery.guest_restore.premise import OldConfig, RestoredGuest, WayBack
 from pvefleet.features.recovery.guest_restore.vmid_rules import refused_vmid_finding
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.old_volumes import own_local_volumes
+from pvefleet.model.guests import owed
 from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.owed import held_guests
 
 _RUNNING_STATES = ("started", "enabled")
 _LACKING = {

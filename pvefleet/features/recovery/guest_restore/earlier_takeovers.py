@@ -5,13 +5,13 @@ from __future__ import annotations
 from pvefleet.core.inventory import Standby
 from pvefleet.facts.backup.takeovers import Takeover
 from pvefleet.features.guests.backup import other_site
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.selector import named_vmids, parse
 from pvefleet.features.recovery.guest_restore import checks
 from pvefleet.features.recovery.guest_restore.choice import ChosenBackup, points_of
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.owed import held_guests
 
 
 def _is_restored_and_held(cluster: Cluster, guest: Guest, record: Takeover) -> bool:

@@ -18,15 +18,15 @@ from pvefleet.core.findings.restore_points import (
 )
 from pvefleet.core.formatting import count, listed, named, selector_for, utc_time
 from pvefleet.core.task_call import TaskCall
-from pvefleet.features.guests.backup.restore_points import ListingGap, RestorePoints, restore_points
+from pvefleet.facts.backup.backups import UNKNOWN_FINGERPRINT, KeyState, RestorePoint, Verification
 from pvefleet.features.guests.findings import has_unparsable_output, reading_findings, uncertain_match_findings
 from pvefleet.features.guests.listing import selector_scope, tags_of
 from pvefleet.features.guests.selector import Candidate, Selection, Selector, SelectorError, TermKind, select
 from pvefleet.features.guests.sources.archive_configs import ArchiveConfig
-from pvefleet.features.guests.sources.backups import UNKNOWN_FINGERPRINT, KeyState, RestorePoint, Verification
 from pvefleet.features.recovery.guest_restore.listing_report import GuestBackups, GuestBackupsReport, ListedBackup
 from pvefleet.features.reporting.fields import common_fields
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.restore_points import ListingGap, RestorePoints, restore_points
 
 _GUEST_NAME = re.compile(r"[A-Za-z][A-Za-z0-9.-]*")
 """Notes of this form are taken for the guest's name, which backup jobs write there by default."""

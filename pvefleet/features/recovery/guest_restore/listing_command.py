@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from pvefleet.cli.fleet import Fleet
+from pvefleet.facts.backup.backups import RESTORE_POINTS, SERVERS_LISTED_ONCE, server_snapshots_of
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.section import Section
-from pvefleet.features.guests.backup.restore_points import has_unlisted_server
 from pvefleet.features.guests.list_command import sections_for
 from pvefleet.features.guests.selector import named_vmids, parse
-from pvefleet.features.guests.sources.backups import RESTORE_POINTS, SERVERS_LISTED_ONCE, server_snapshots_of
 from pvefleet.features.recovery.guest_restore.archive_command import read_archive_configs
 from pvefleet.features.recovery.guest_restore.listing import backup_list, points_to_identify
 from pvefleet.features.recovery.guest_restore.listing_report import GuestBackupsReport
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.restore_points import has_unlisted_server
 
 _MAX_FILTERS = 8
 """Each VMID costs a call of pvesh on every node, so one complete listing is better for more guests."""

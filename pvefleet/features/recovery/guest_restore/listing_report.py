@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from pvefleet.core.report import ClusterReport
-from pvefleet.features.guests.sources.backups import KeyState, Verification
+from pvefleet.facts.backup.backups import KeyState, Verification
 
 
 @dataclass(frozen=True, slots=True)

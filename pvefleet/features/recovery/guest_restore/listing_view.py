@@ -11,7 +11,7 @@ from pvefleet.cli.views.heading import print_report_findings, read_text
 from pvefleet.cli.views.local_time import local_time
 from pvefleet.cli.views.rows import Cell, Column, print_rows
 from pvefleet.core.formatting import compact_size, count, named, span
-from pvefleet.features.guests.sources.backups import KeyState, Verification
+from pvefleet.facts.backup.backups import KeyState, Verification
 from pvefleet.features.recovery.guest_restore.listing_report import GuestBackups, GuestBackupsReport, ListedBackup
 
 _TAKEN = Column("TAKEN")

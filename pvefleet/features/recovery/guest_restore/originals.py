@@ -30,7 +30,6 @@ from pvefleet.features.guests.comparison.disks import missing_disks
 from pvefleet.features.guests.comparison.findings import data_finding, doubt_findings
 from pvefleet.features.guests.comparison.staleness import awaits_verification, is_from_rebuild, recent_rebuild
 from pvefleet.features.guests.needs import needs_from_config
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.replicas.state import latest_common_snapshot
 from pvefleet.features.guests.sources.archive_configs import DiskContent
 from pvefleet.features.guests.steps.gates import format_vmids
@@ -44,6 +43,7 @@ from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.guests.identity import guest_uid
+from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.guests.ownership import confirmed_owners
 from pvefleet.model.quorum.expected_votes import are_confirmed_down
 from pvefleet.model.replicas.jobs import cluster_time

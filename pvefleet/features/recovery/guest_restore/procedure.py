@@ -34,7 +34,6 @@ from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.failover.starts import all_labels
-from pvefleet.features.guests import owed
 from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.comparison import compare
 from pvefleet.features.guests.comparison.findings import data_finding
@@ -53,6 +52,7 @@ from pvefleet.features.recovery.guest_restore.vmid_rules import unknown_rules_no
 from pvefleet.features.recovery.sources.node_restore import HELD_VOLUMES
 from pvefleet.features.recovery.sources.vmid_rules import VMID_RULES
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests import owed
 from pvefleet.model.membership import unresponsive_members
 from pvefleet.model.unread_sources import plan_timeout_findings
 

@@ -14,13 +14,13 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import Standby
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.backup.other_site import SiteGuests, link_of
-from pvefleet.features.guests.backup.restore_points import node_listings, restore_points
 from pvefleet.features.guests.listing import selector_scope
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.selector import Candidate, SelectorScope, TermKind, parse, select
 from pvefleet.features.recovery.guest_restore.choice import points_of
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.restore_points import node_listings, restore_points
+from pvefleet.model.guests.owed import held_guests
 
 
 def selected_vmids(cluster: Cluster, options: RestoreOptions, source_guests: Cluster | None = None) -> tuple[int, ...]:

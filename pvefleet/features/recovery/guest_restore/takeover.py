@@ -20,7 +20,6 @@ from pvefleet.facts.backup.takeovers import DIRECTORY, Takeover
 from pvefleet.features.guests.backup import hold, other_site
 from pvefleet.features.guests.backup.other_site import SiteLink
 from pvefleet.features.guests.backup.restore_tests import guest_identity
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.placement.target_node import target_node
 from pvefleet.features.guests.sources.archive_configs import ArchiveDisk
 from pvefleet.features.recovery.guest_restore import checks, originals
@@ -30,6 +29,7 @@ from pvefleet.features.recovery.guest_restore.placement import needs_after_resto
 from pvefleet.features.recovery.guest_restore.premise import RestoredGuest
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 _NETWORK_DEVICE = re.compile(r"net[0-9]+")

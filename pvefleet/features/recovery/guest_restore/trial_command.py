@@ -9,12 +9,12 @@ from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import UsageError
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.storage.volumes import VOLUMES
-from pvefleet.features.guests.backup.restore_points import restore_points
 from pvefleet.features.recovery.guest_restore.choice_command import find_backups
 from pvefleet.features.recovery.guest_restore.options import DEFAULT_PARALLEL, RestoreOptions, Start
 from pvefleet.features.recovery.guest_restore.trial import RunRestoreTests
 from pvefleet.features.recovery.guest_restore.trial_decide import FIRST_SPARE_ID, TrialRequest
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.restore_points import restore_points
 
 _MAX_AGENT_TIMEOUT = 86400
 _VOLUME_OWNER = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]{3,9})-")

@@ -16,7 +16,6 @@ from pvefleet.features.guests.comparison.model import Difference
 from pvefleet.features.guests.comparison.staleness import holds_rebuilt_guests, is_from_rebuild
 from pvefleet.features.guests.comparison.unconfigured import owed_without_config
 from pvefleet.features.guests.needs import needs_from_config
-from pvefleet.features.guests.owed import WITHOUT_CONFIG, ended_holds, owed_starts, recorded_starts
 from pvefleet.features.guests.start_checks import missing_options
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
@@ -34,6 +33,7 @@ from pvefleet.features.recovery.node_restore.situation import (
     state_of,
 )
 from pvefleet.model.guests.guest import GuestState
+from pvefleet.model.guests.owed import WITHOUT_CONFIG, ended_holds, owed_starts, recorded_starts
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.replicas.target_only import pool_of, unavailable_for_guest
 

@@ -10,9 +10,9 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import ActionStep, DecisionStep
 from pvefleet.engine.targets import guests_of_jobs
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
+from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.replicas.target_only import target_only_data, unavailable_for_guest
 from pvefleet.model.verdict import MET, Verdict, unmet
 

@@ -16,7 +16,6 @@ from pvefleet.engine.steps import ActionStep, DecisionStep, OnResume, Revert, St
 from pvefleet.features.guests.backup import hold
 from pvefleet.features.guests.comparison.compare import compare_with_config
 from pvefleet.features.guests.comparison.staleness import HOLDER
-from pvefleet.features.guests.owed import WITHOUT_CONFIG
 from pvefleet.features.guests.owed_steps import forget_starts_step, owe_starts_step
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
@@ -39,6 +38,7 @@ from pvefleet.features.recovery.node_restore.situation import (
 from pvefleet.features.recovery.sources.node_restore import DIRECTORY, RESTORE_STATE
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
+from pvefleet.model.guests.owed import WITHOUT_CONFIG
 from pvefleet.model.runs import detached_tasks
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 

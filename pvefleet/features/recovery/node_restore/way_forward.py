@@ -25,11 +25,11 @@ from pvefleet.features.guests.comparison.advice import NOT_DESTROYED, move_confi
 from pvefleet.features.guests.comparison.findings import data_finding, discrepancy_findings, doubt_findings
 from pvefleet.features.guests.comparison.model import Comparison
 from pvefleet.features.guests.comparison.staleness import awaits_verification, is_from_rebuild, listed_backups
-from pvefleet.features.guests.owed import held_guests
 from pvefleet.features.guests.start_checks import missing_options, missing_options_finding
 from pvefleet.features.recovery.node_restore import disks
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.owed import held_guests
 
 
 def held_guest_finding(cluster: Cluster, comparison: Comparison, vmid: int, problem: str) -> Finding:

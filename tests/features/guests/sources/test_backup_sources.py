@@ -10,17 +10,17 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupJob, jobs_output
-from pvefleet.facts.replay.older_outputs import current_form
-from pvefleet.facts.section import PollAnswers, Section
-from pvefleet.facts.sources import Answer, ParseCache
-from pvefleet.features.guests.sources.backups import (
+from pvefleet.facts.backup.backups import (
     BACKUP_LIST,
     BACKUPS,
     CACHED_BACKUP_LIST,
     BackupScope,
     BackupStorages,
 )
+from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupJob, jobs_output
+from pvefleet.facts.replay.older_outputs import current_form
+from pvefleet.facts.section import PollAnswers, Section
+from pvefleet.facts.sources import Answer, ParseCache
 from tests.support.local_sources import run_sources
 
 pytestmark = pytest.mark.clocked

@@ -8,6 +8,14 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.facts.backup.backups import (
+    RESTORE_POINTS,
+    SERVER_LIST_SECONDS,
+    SERVERS_LISTED_ONCE,
+    StorageListing,
+    Verification,
+    server_snapshots_of,
+)
 from pvefleet.facts.cluster import script_for_sections
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.section import PollAnswers, Section
@@ -18,14 +26,6 @@ from pvefleet.features.guests.sources.archive_configs import (
     archive_configs_source,
     parse_archive_config,
     parse_archive_configs,
-)
-from pvefleet.features.guests.sources.backups import (
-    RESTORE_POINTS,
-    SERVER_LIST_SECONDS,
-    SERVERS_LISTED_ONCE,
-    StorageListing,
-    Verification,
-    server_snapshots_of,
 )
 from tests.support.local_sources import run_sources
 

@@ -11,8 +11,8 @@ from pvefleet.cli.fleet import Fleet
 from pvefleet.cli.views.console import console
 from pvefleet.cli.views.untrusted_text import sanitized
 from pvefleet.core.errors import ExitCode
+from pvefleet.facts.backup.backups import SERVERS_LISTED_ONCE, KeyState
 from pvefleet.features.guests.selector import SelectorError
-from pvefleet.features.guests.sources.backups import SERVERS_LISTED_ONCE, KeyState
 from pvefleet.features.recovery.guest_restore.listing_command import list_backups
 from pvefleet.features.recovery.guest_restore.listing_report import GuestBackupsReport
 from pvefleet.features.recovery.guest_restore.listing_view import print_guest_backups

@@ -20,12 +20,11 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.owed_starts import OWED_STARTS, OwedStart
 from pvefleet.facts.host.machine import Machine
 from pvefleet.facts.observation import Seen
-from pvefleet.features.guests.backup.hold_program import REPLACING_HOLDER
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.guests.identity import identity_of, is_another_guest
+from pvefleet.model.guests.identity import REPLACING_HOLDER, identity_of, is_another_guest
 from pvefleet.model.node import ClusterNode
 
 READS = frozenset({HELD_GUESTS, OWED_STARTS, GUESTS, GUEST_CONFIGS, TASK_HISTORY})

@@ -1,7 +1,7 @@
 """The guest backups on the storages that a node may use.
 
 A listing makes Proxmox Backup Server read the manifest of every snapshot, and may spin up a disk. Each section runs
-one script with its own scope. :func:`.guests.backup.restore_points.restore_points` merges the listings.
+one script with its own scope. :func:`.model.copies.restore_points.restore_points` merges the listings.
 """
 
 from __future__ import annotations

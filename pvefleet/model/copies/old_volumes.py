@@ -16,10 +16,9 @@ from parsers.storage_cfg import Storage
 from pvefleet.core.formatting import listed
 from pvefleet.core.storage.naming import base_name, format_of
 from pvefleet.core.storage.types import Backend, backend_of, is_local, is_local_zfs
-from pvefleet.features.guests import owed
-from pvefleet.features.guests.placement.volume_fit import has_volume
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests import owed
 from pvefleet.model.replicas.jobs import ReplicationView
 from pvefleet.model.replicas.target_only import pool_of
 from pvefleet.model.replicas.unsalvaged import job_to
@@ -116,7 +115,9 @@ def _candidates(
 def _exists(cluster: Cluster, node: str, volume: str, storage: Storage) -> bool | None:
     """Return None if that is unknown. A dataset is looked up in the listing that the salvage of replicas uses."""
     if not is_local_zfs(storage):
-        return has_volume(cluster, node, volume)
+        if storage.nodes and cluster.names.in_cluster(node) not in storage.nodes:
+            return False
+        return cluster.node(node).volumes_on(storage.id).map(lambda names: volume_name(volume) in names).or_none
     pool, dataset = pool_of(cluster, node), dataset_of(volume, {storage.id: storage})
     return None if pool is None or pool.unavailable((dataset,)) else dataset in pool.datasets
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from pvefleet.facts.observation import NOT_KEPT
-from pvefleet.features.guests.sources.backups import (
+from pvefleet.facts.backup.backups import (
     RESTORE_POINTS,
     UNKNOWN_FINGERPRINT,
     BackupScope,
@@ -15,6 +14,7 @@ from pvefleet.features.guests.sources.backups import (
     RestorePoint,
     StorageListing,
 )
+from pvefleet.facts.observation import NOT_KEPT
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
