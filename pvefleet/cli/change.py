@@ -37,7 +37,7 @@ from pvefleet.cli.views.progress import progress
 from pvefleet.cli.views.run import print_impact, print_refused_plan, refusal, risks_to_accept
 from pvefleet.core.advice import accept_step, pvefleet_step, run_next
 from pvefleet.core.command_ids import with_command_id
-from pvefleet.core.errors import Refused
+from pvefleet.core.errors import NodeError, Refused, UsageError
 from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.formatting import listed
 from pvefleet.core.statements import REASON
@@ -48,6 +48,7 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import PlanReport, RunEvent, RunReport
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.special_hosts import SpecialHosts
+from pvefleet.facts.observation import Unread
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.section import Reads
 from pvefleet.model.cluster import Cluster
@@ -233,6 +234,7 @@ def run_change(
         if options.unattended:
             lease_storage.raise_if_only_blocker(planned.report)
         if planned.report.refusals:
+            _record_refusal(planned, context, options)
             raise _refusal_error(planned.report, options, typed)
         if options.unattended:
             report_once(context.runs_dir.parent / "told", options.schedule, planned.report)
@@ -253,6 +255,23 @@ def run_change(
         if not fleet.environment.interactive:
             run_report = resumable_without_terminal(run_report, procedure.special_hosts.off_confirmation)
         return replace(run_report, findings=planned.report.findings)
+
+
+def _record_refusal(planned: planning.Planned, context: RunContext, options: ChangeOptions) -> None:
+    """Write what the procedure wants remembered although it is refused. A failure must not hide the refusal."""
+    try:
+        step = planned.procedure.record_of_refusal(planned.facts)
+    except (Unread, Refused, UsageError):
+        return
+    if step is None or step.is_done(planned.facts):
+        return
+    (command,) = step.act
+    try:
+        has_succeeded = context.nodes[command.node].run(command.argv, timeout=command.timeout).exit == 0
+    except NodeError:
+        has_succeeded = False
+    if not options.quiet:
+        present_note(f"{'done' if has_succeeded else 'failed'}: {step.title}")
 
 
 def _agrees_to_stop(blocker: stopped_runs.LostRunMayBeActive) -> bool:

@@ -179,6 +179,10 @@ class Procedure(ABC, Generic[P]):
         """
         return iter(())
 
+    def record_of_refusal(self, cluster: Cluster) -> ActionStep | None:  # noqa: ARG002
+        """Return a step that a refused command still performs, without a run. It may write only our own records."""
+        return None
+
     def rescued_guests(self, premise: P) -> tuple[int, ...]:  # noqa: ARG002
         """Return the VMIDs of a rescue command, which a stopped run that concerns other guests must not block."""
         return ()

@@ -105,15 +105,16 @@ def _may_owe_a_guest(facts: ClusterFacts) -> bool:
         owners.update((guest.vmid, guest.node) for guest in (owned.guests if owned else ()))
         running.update(processes.running if processes else ())
     starts = {entry.vmid for entry in entries if entry.is_start}
-    away = {entry.vmid for entry in entries if entry.home != entry.target == owners.get(entry.vmid)}
+    away = {entry.vmid for entry in entries if entry.is_away(owners.get(entry.vmid, "")) or entry.volumes_elsewhere}
     return not owners.keys().isdisjoint(holds | (starts - running) | away)
 
 
 def _may_have_old_volumes(facts: ClusterFacts) -> bool:
     """Check for a node that is back, and on which a restored guest has left local volumes."""
     records = (seen.or_else({}) for node in facts.nodes if (seen := node.get(OWED_STARTS)))
-    homes = {entry.home for record in records for entry in record.values() if entry.volumes}
-    return _may_owe_a_guest(facts) and any(node.pve_name in homes for node in facts.responding_nodes)
+    entries = [entry for record in records for entry in record.values()]
+    left = (entry.volumes_on(node.pve_name) for node in facts.responding_nodes for entry in entries)
+    return any(left) and _may_owe_a_guest(facts)
 
 
 def _has_an_ha_node_crashed(facts: ClusterFacts) -> bool:
@@ -150,8 +151,10 @@ REPAIR_MIGRATION = AdviceNeed(
 )
 REPAIR_BACKUP = AdviceNeed((LOCAL_VOLUMES, VOLUMES, ZFS), _has_a_failed_backup)
 REPAIR_STORAGE = AdviceNeed((STORAGE_ERRORS, BACKUP_JOBS), _has_an_offline_storage)
-POWER_ON_NODE = AdviceNeed((REPLICATION, HA, BLACK_BOX, GUEST_CONFIGS), _is_a_node_missing)
-SALVAGE_DATA = AdviceNeed((GUEST_CONFIGS, ZFS, HA, HELD_GUESTS), lambda facts: bool(unsynced_replicas(facts)))
+POWER_ON_NODE = AdviceNeed((REPLICATION, HA, HA_RECOVERIES, BLACK_BOX, GUEST_CONFIGS), _is_a_node_missing)
+SALVAGE_DATA = AdviceNeed(
+    (GUEST_CONFIGS, ZFS, HA, HA_RECOVERIES, HELD_GUESTS), lambda facts: bool(unsynced_replicas(facts))
+)
 START_UNLOCKED_GUEST = AdviceNeed((GUESTS, HELD_GUESTS), _has_a_lock_without_task)
 CONFIRM_OWED_GUEST = AdviceNeed((GUEST_CONFIGS, TASK_HISTORY), _may_owe_a_guest)
 FIND_OLD_VOLUMES = AdviceNeed((LOCAL_VOLUMES, ZFS, REPLICATION), _may_have_old_volumes)

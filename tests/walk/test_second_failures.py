@@ -2,7 +2,6 @@
 
 from contextlib import contextmanager
 
-from tests.support.known_faults import known_fault
 from tests.walk.site import Guest, Site
 
 STATUS = "pvefleet cluster.status"
@@ -39,7 +38,6 @@ def assert_not_ok_while_down(site):
     assert not (site.turn() == "ok" and site.down_guests()), "the status is OK, but guest 100 is down"
 
 
-@known_fault("a start is owed only as a side effect of a move")
 def test_a_guest_that_the_failover_leaves_behind_is_owed_a_start(tmp_path):
     with cluster(tmp_path, Guest(100, "nothing")) as site:
         site.add(Guest(101, "shared"), "pve03")
@@ -57,7 +55,6 @@ def test_a_restore_with_default_options_keeps_the_start_owed(tmp_path):
         assert_not_ok_while_down(site)
 
 
-@known_fault("a start is owed only as a side effect of a move")
 def test_a_start_is_still_owed_when_the_takeover_node_returns(tmp_path):
     with cluster(tmp_path, Guest(100, "replica"), ["pve01"]) as site:
         second_failure(site, salvage=False)
@@ -65,7 +62,6 @@ def test_a_start_is_still_owed_when_the_takeover_node_returns(tmp_path):
         assert_not_ok_while_down(site)
 
 
-@known_fault("each command has its own list of copies")
 def test_a_salvaged_disk_counts_as_a_copy(tmp_path):
     with cluster(tmp_path, Guest(100, "replica"), ["pve01"]) as site:
         second_failure(site, salvage=True)
@@ -73,7 +69,6 @@ def test_a_salvaged_disk_counts_as_a_copy(tmp_path):
         assert "salvage-" in text(site), site.screen_text
 
 
-@known_fault("each command has its own list of copies")
 def test_a_second_failover_has_a_way_that_destroys_nothing(tmp_path):
     with cluster(tmp_path, Guest(100, "replica"), ["pve01"], backup=True) as site:
         second_failure(site, salvage=False)
@@ -81,7 +76,6 @@ def test_a_second_failover_has_a_way_that_destroys_nothing(tmp_path):
         assert (site.down_guests(), site.faults) == ([], []), site.screen_text
 
 
-@known_fault("a resume records the wrong origin")
 def test_the_newest_disk_is_not_forgotten_when_the_target_of_a_restore_dies(tmp_path):
     with cluster(tmp_path, Guest(100, "backup", onboot=True), nodes=5, backup=True) as site:
 
@@ -99,7 +93,6 @@ def test_the_newest_disk_is_not_forgotten_when_the_target_of_a_restore_dies(tmp_
         assert not (site.turn() == "ok" and site.forgotten()), "the status is OK, but pve03 has unsaved data"
 
 
-@known_fault("the stage of a rescue is guessed")
 def test_a_job_that_has_never_run_is_no_rescue(tmp_path):
     with cluster(tmp_path, Guest(100, "replica", should_run=False), ["pve02"], on="pve01") as site:
         site.stage.run("pve01", "pvesr create-local-job 100-1 pve03")
@@ -109,7 +102,6 @@ def test_a_job_that_has_never_run_is_no_rescue(tmp_path):
         assert "REP-W-0027" not in text(site), site.screen_text
 
 
-@known_fault("a disk without a replica has no way forward")
 def test_the_failover_and_the_restore_do_not_advise_each_other(tmp_path):
     with cluster(tmp_path, Guest(100, "replica"), backup=True) as site:
         site.stage.run("pve03", "pvesr create-local-job 100-0 pve01")

@@ -60,10 +60,21 @@ DATA_LOSS_EXCEEDS_RPO = Kind(
 REPLICA_MODIFIED = Kind(
     "FOV-W-0011",
     "a guest's replica was modified",
-    "The guest was started from this replica, or its files were changed. The failover rolls the disks back to the "
-    "replication snapshot, which discards these changes.",
+    "Something other than the guest has written to the replica, such as an interrupted live migration, or a "
+    "replication has overwritten only some of the disks on which the guest once ran. The failover rolls the disks back "
+    "to the replication snapshot, which discards these changes.",
     manual_step("Inspect the replica's volumes first"),
+    manual_step("disable its job to that node, and the failover keeps the changes", condition="If the guest ran there"),
     _failover_accepting("FOV-W-0011", condition="To discard the changes"),
+    acceptable=True,
+)
+
+BACKUP_IS_NEWER = Kind(
+    "FOV-W-0033",
+    "a backup is newer than every copy on the remaining nodes",
+    "The guest would start from old or salvaged disks, or from a replica that has not been updated for over a day.",
+    pvefleet_step("Restore the backup", TaskCall("guest.restore {subject}")),
+    _failover_accepting("FOV-W-0033", condition="To use the older disks instead"),
     acceptable=True,
 )
 

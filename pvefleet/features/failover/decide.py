@@ -4,18 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 
 from parsers.ha_resources_cfg import HaResource
 from parsers.manager_status import ServiceStatus
 from pvefleet.core.findings.failover import HA_NOT_RECOVERING
+from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.features.failover.decision import Decision, NotMoved, Risk
+from pvefleet.features.failover.intended import intended_states
 from pvefleet.features.failover.placement import PlacementTerms, place_guests
 from pvefleet.features.failover.starts import (
     DEFAULT_START,
     StartPolicy,
     forecast_states,
     is_wanted_running,
-    known_states,
 )
 from pvefleet.features.guests.backup.other_site import site_held_for
 from pvefleet.features.guests.backup.restore_tests import is_test_guest
@@ -27,9 +29,12 @@ from pvefleet.features.guests.replicas.jobs import quorate_view
 from pvefleet.features.guests.selector import ALL_GUESTS, parse, select
 from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.copy import Copy
+from pvefleet.model.copies.listing import backup_copy
+from pvefleet.model.copies.restore_points import restore_points
 from pvefleet.model.evidence.last_write import LastWriteBounds, last_write_bounds
 from pvefleet.model.guests.guest import Guest, GuestInventory
-from pvefleet.model.guests.owed import held_guests
+from pvefleet.model.guests.owed import departures, held_guests
 from pvefleet.model.ha.state import HaModel, ha_model_for_forecast, is_wanted_by_ha
 from pvefleet.model.quorum.departure import left_membership_at
 from pvefleet.model.quorum.timers import configured_timers, derive_timeouts
@@ -90,7 +95,7 @@ def decide_failover(
     staying: list[NotMoved] = []
     released: dict[int, str] = {}
     ha_memory = 0
-    states = forecast_states(cluster, options.lost) if hypothetical else known_states(cluster, options.lost)
+    states = forecast_states(cluster, options.lost) if hypothetical else intended_states(cluster, options.lost)
     held = held_guests(cluster)
     assumed: set[int] = set()
     for guest in inventory.guests:
@@ -127,7 +132,9 @@ def decide_failover(
         return (all_start or (needed.onboot and not none_starts)) and not site_held_for(cluster, needed.vmid)
 
     ages = {guest.vmid: known_since(cluster, guest) for guest in inventory.guests if guest.node == options.lost}
-    terms = PlacementTerms(end, options.most_lost, starts, accepted, assumed, ages)
+    terms = PlacementTerms(
+        end, options.most_lost, starts, accepted, assumed, ages, partial(_backups, cluster, options.lost)
+    )
     targets = tuple(node for node in candidate_nodes(cluster, options) if node.name not in unavailable)
     for place in targets:
         # HA chooses the targets of its own guests and spreads them, so assume an even share for each node.
@@ -137,6 +144,11 @@ def decide_failover(
         replace(guest, ha=released[guest.vmid]) if guest.vmid in released else guest for guest in placed.going
     )
     return Decision(going, tuple(sorted((*staying, *placed.staying), key=lambda guest: guest.vmid)), placed.doubts)
+
+
+def _backups(cluster: Cluster, lost: str, vmid: int) -> list[Copy]:
+    points = restore_points(cluster, BACKUPS).by_vmid.get(vmid, ())
+    return [backup_copy(point) for point in points if set(point.nodes) - {lost}]
 
 
 def decide_default_failover(cluster: Cluster, node: str, unavailable: frozenset[str] = frozenset()) -> Decision:
@@ -169,7 +181,7 @@ def candidate_nodes(cluster: Cluster, options: FailoverOptions) -> tuple[TargetN
     jobs = [(effective_target(view, job), job) for job in view.jobs] if view else []
     job_ids = frozenset(job.id for job in view.jobs) if view else None
     for place in found:
-        place.cluster_jobs = job_ids
+        place.cluster_jobs, place.departures = job_ids, departures(cluster)
         place.allowed = options.to in ("", place.name)
         place.replication_disabled = frozenset(
             job.guest for target, job in jobs if target == place.name and job.disabled

@@ -48,6 +48,8 @@ class Relocated:
         kept_writes: one line for each file system that is used as it is, although it may have been modified.
         destroyed_snapshots: the snapshots that the rollback destroys, apart from those of replication.
         needs_rollback: a snapshot rollback of the guest was interrupted, so the guest stays stopped and locked.
+        kept_from: for disks that the guest has written to, the datasets that have the data now. They are used as they
+            are, after their state has been saved in the new *snapshot*.
         lacks_to_start: the guest would be started, but its new node lacks a device, file or key.
     """
 
@@ -73,7 +75,13 @@ class Relocated:
     kept_writes: tuple[str, ...] = field(default=(), compare=False)
     destroyed_snapshots: tuple[str, ...] = field(default=(), compare=False)
     needs_rollback: bool = False
+    kept_from: tuple[str, ...] = ()
     lacks_to_start: bool = field(default=False, compare=False, metadata=NOT_STORED)
+
+    @property
+    def prepared_disks(self) -> tuple[str, ...]:
+        """The datasets that are rolled back or saved before the guest moves."""
+        return self.disks if self.kept_from else self.back
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +89,7 @@ class NotMoved:
     """A guest that stays where it is. The *risks* that block it can be accepted.
 
     Attributes:
-        has_no_replica: it has local disks of which no other node has a usable copy, so only a backup can bring it back.
+        has_no_replica: no other node has a usable copy of its local disks that is as new as its backup.
     """
 
     vmid: int

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from pvefleet.core.advice import Fix, manual_step, pvefleet_step
+from pvefleet.core.advice import Fix, NextStep, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.findings.failover import (
+    BACKUP_IS_NEWER,
     CONFIG_REFERS_TO_FAILED_NODE,
     DATA_LOSS_EXCEEDS_RPO,
     DEVICE_OF_FAILED_NODE,
@@ -30,7 +31,7 @@ from pvefleet.core.findings.failover import (
     REPLICA_TIMES_DIFFER,
 )
 from pvefleet.core.findings.guests import RUNS_WITHOUT_CONF
-from pvefleet.core.formatting import count
+from pvefleet.core.formatting import count, listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.features.failover.decide import FailoverOptions, decide_failover
@@ -60,6 +61,7 @@ PER_GUEST_CODES = frozenset(
     {
         RUNS_WITHOUT_CONF,
         DATA_LOSS_EXCEEDS_RPO,
+        BACKUP_IS_NEWER,
         REPLICA_MODIFIED,
         NO_CAPACITY_FOR_GUEST,
         DEVICE_OF_FAILED_NODE,
@@ -208,6 +210,9 @@ def failover_row(guest: Relocated, lost: str, now: float = 0.0) -> GuestMove:
     notes = []
     if guest.back:
         notes.append("the disks are rolled back to their last common replication snapshot")
+    if guest.kept_from:
+        disks = "old" if guest.kept_from == guest.disks else "salvaged"
+        notes.append(f"the guest starts from its {disks} disks on {guest.target}: {listed(guest.kept_from)}")
     if guest.destroyed_snapshots:
         notes.append(f"the rollback destroys newer snapshots on {guest.target}: {', '.join(guest.destroyed_snapshots)}")
     if guest.needs_rollback:
@@ -234,6 +239,17 @@ def failover_row(guest: Relocated, lost: str, now: float = 0.0) -> GuestMove:
         rejected=_reasons(guest.rejected),
         lost_at_most=guest.lost_at_most,
     )
+
+
+def kept_snapshot_step(guest: Relocated) -> NextStep | None:
+    """Return the note on the snapshot that has saved the guest's old disks, if there is one."""
+    if not guest.kept_from:
+        return None
+    text = (
+        f"snapshot {guest.snapshot} has the disks of guest {guest.vmid} from before this start, and blocks a rollback "
+        f"to older snapshots until you destroy it. List it on {guest.target}"
+    )
+    return native_step(text, f"zfs list -t snapshot | grep @{guest.snapshot}", node=guest.target)
 
 
 def _reasons(rejected: Sequence[Rejected]) -> tuple[str, ...]:

@@ -5,19 +5,23 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from pvefleet.core.advice import NextStep, manual_step, pvefleet_step, remark, suggest
-from pvefleet.core.formatting import selector_for, span
+from pvefleet.core.formatting import listed, selector_for, span
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.facts.demand import if_polled
 from pvefleet.facts.pve.ha import HA
+from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.failover.decide import FailoverOptions
 from pvefleet.features.failover.starts import DEFAULT_START, StartPolicy, known_states
+from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.listing import spare_copies
 from pvefleet.model.copies.restore_points import restore_points
+from pvefleet.model.guests import owed
 
-READS = frozenset({BACKUPS, BLACK_BOX, HA})
+READS = REPLICA_READS | owed.READS | {BACKUPS, BLACK_BOX, HA, LOCAL_VOLUMES}
 """A listing can take minutes, so it is read only after the other guests have started, or if none can be moved."""
 
 
@@ -36,12 +40,17 @@ def restore_advice(cluster: Cluster, options: FailoverOptions, vmids: Sequence[i
         yield pvefleet_step(text, TaskCall("guest.backups", selector_for(missing)))
     elif missing:
         yield remark(f"no replica and no backup of {format_vmids(missing)} on the remaining nodes and their storages")
-        yield manual_step(f"repair {lost}, or move its disks to another server: they have the only copy")
+        others = [(vmid, copy) for vmid in missing for copy in spare_copies(cluster, vmid) if copy.time]
+        for vmid, copy in others:
+            yield remark(f"{copy.node} has {listed(copy.volumes)} of guest {vmid}, but {copy.problem}")
+        only = "complete " if any(copy.missing for _, copy in others) else "current " if others else ""
+        yield manual_step(f"repair {lost}, or move its disks to another server: they have the only {only}copy")
     if not newest:
         return
     now = max((machine.clock for machine in cluster.machines.values()), default=0.0)
     age = f"{'up to ' if len(newest) > 1 else ''}{span(max(0.0, now - min(newest.values())))}"
-    yield remark(f"no replica of {format_vmids(list(newest))}; the newest backup is {age} old")
+    kind = "complete and current " if any(spare_copies(cluster, vmid) for vmid in newest) else ""
+    yield remark(f"no {kind}replica of {format_vmids(list(newest))}; the newest backup is {age} old")
     *later, first = _restore_commands(cluster, options, list(newest))
     yield from (pvefleet_step("restore the other guests afterwards", command) for command in later)
     yield suggest(first)

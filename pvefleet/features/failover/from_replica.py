@@ -11,19 +11,24 @@ from dataclasses import dataclass
 from functools import partial
 
 from pvefleet.core.findings.failover import REPLICA_OF_UNKNOWN_GUEST
-from pvefleet.engine import attempts
-from pvefleet.engine.commands import REFUSED, Command
+from pvefleet.engine.commands import Command
 from pvefleet.engine.steps import ActionStep, Revert, Step
-from pvefleet.engine.targets import Access, Target
+from pvefleet.engine.targets import Target
 from pvefleet.features.failover import takeover_checks
 from pvefleet.features.failover.decision import Relocated, Risk
 from pvefleet.features.failover.import_steps import end_imports_step, verify_replicas_step, with_rollback_after_import
 from pvefleet.features.failover.jobs import jobs_to_disable
+from pvefleet.features.failover.prepare_disks import (
+    preparation_target,
+    preparation_title,
+    prepare_command,
+    starting_from,
+)
 from pvefleet.features.failover.takeover_steps import CONFIG_DIRECTORIES, disable_jobs_step, enable_jobs_step
 from pvefleet.features.guests.needs import Needs
 from pvefleet.features.guests.placement.target_node import TargetNode
 from pvefleet.features.guests.replicas.guest_age import known_since
-from pvefleet.features.guests.replicas.state import identity_doubt, replica_of
+from pvefleet.features.guests.replicas.state import identity_doubt
 from pvefleet.features.guests.steps import gates, guest_state, start_stop
 from pvefleet.features.guests.steps.gates import known_pool
 from pvefleet.features.guests.steps.guest_lanes import TASK_SECONDS, PlacedGuest
@@ -32,6 +37,10 @@ from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.replication.steps import STEP_TIMEOUT
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.copy import best_copy
+from pvefleet.model.copies.listing import spare_copies
+from pvefleet.model.copies.zfs import copy_in_pool
+from pvefleet.model.guests.owed import departures
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target
 from pvefleet.model.replicas.target_only import Pool
 from pvefleet.model.runs import detached_tasks as detached
@@ -39,18 +48,6 @@ from pvefleet.model.verdict import MET, Verdict, unmet
 
 _SECONDS = 30.0
 
-_ROLLBACK = f"""\
-{attempts.RECORD_SUCCESS_FUNCTION}
-[ -d /etc/pve/nodes ] || {{ echo "/etc/pve is not mounted, so the owner of guest $1 is unknown"; exit {REFUSED}; }}
-if ls /etc/pve/local/*/"$1.conf" >/dev/null 2>&1; then
-  echo "cannot roll back the disks: guest $1 is already on this node"
-  exit {REFUSED}
-fi
-record=$2
-shift 2
-for snapshot; do zfs rollback -r "$snapshot" || exit; done
-note_success "$record"
-"""
 _MOVE = """\
 cd /etc/pve/nodes && { [ ! -e "$1" ] || timeout 5 mv -n "$1" "$2"; } && [ ! -e "$1" ]
 """
@@ -94,20 +91,19 @@ def plan_replica_recovery(
     wanted, source = guest
     # If HA has recovered the guest on a node without its disks, the "replica" is the original, with the only current
     # data. Its writes are therefore never rolled back.
-    copy = replica_of(wanted, target.pool, now=view.clock, replication_disabled=True) if target.pool else None
-    if copy is None or copy.problem or copy.synced_at is None:
+    departure, pool = departures(cluster).get((wanted.vmid, target.name)), target.pool
+    copy = copy_in_pool(wanted, pool, now=view.clock, may_have_run=True, departure=departure) if pool else None
+    if copy is None or copy.problem or copy.time is None:
         cause = copy.problem if copy else "its ZFS pools could not be read"
         return f"the guest's disks are missing on {source}, and {target.name} cannot run it: {cause}"
     own_jobs = view.jobs_of(wanted.vmid)
     copies = {job.target for job in own_jobs} - {source, target.name}
-    for name in sorted(copies | pools.keys() - {source, target.name}):
-        pool = pools.get(name)
-        if pool is None:
-            if name in copies:
-                return f"{name} could not be read and may have a newer replica"
-        elif (replica_of(wanted, pool, now=view.clock).synced_at or 0) > copy.synced_at:
-            return f"{name} has a newer replica; use --to {name}"
-    if copy.modified_datasets and copy.newer_datasets:
+    if unread := sorted(name for name in copies if pools.get(name) is None):
+        return f"{unread[0]} could not be read and may have a newer replica"
+    best = best_copy(other for other in spare_copies(cluster, wanted.vmid) if other.node != source)
+    if best and (best.time or 0) > copy.time and best.node != target.name:
+        return f"{best.node} has a newer replica; use --to {best.node}"
+    if copy.modified_datasets:
         file = f"{CONFIG_DIRECTORIES[wanted.type]}/{wanted.vmid}.conf"
         names = cluster.names.cluster_names
         datasets = " ".join(disk.dataset for disk in wanted.disks)
@@ -125,11 +121,11 @@ def plan_replica_recovery(
         type=wanted.type,
         name=wanted.name,
         target=target.name,
-        moment=copy.synced_at,
+        moment=copy.time,
         lost=None,
         disks=tuple(disk.dataset for disk in wanted.disks),
-        snapshot=copy.snapshot,
-        back=copy.newer_datasets,
+        snapshot="",
+        back=(),
         start=not wanted.template,
         order=None,
         pause=0,
@@ -137,6 +133,7 @@ def plan_replica_recovery(
         rejected=(),
         risks=(Risk(REPLICA_OF_UNKNOWN_GUEST, doubt),) if doubt else (),
     )
+    going = starting_from(going, copy, stamp=copy.time)
     jobs = jobs_to_disable(cluster, (going,))
     importing = tuple(name for name in sorted(copies) if imports_into(cluster, name, (wanted.vmid,)))
     return ReplicaRecovery(with_rollback_after_import(cluster, going), source, jobs.stopped, jobs.held, importing)
@@ -157,6 +154,9 @@ def replica_is_intact(cluster: Cluster, *, guest: Relocated) -> Verdict:
     pool = known_pool(cluster, guest.target)
     held = (pool.snapshots.get(name, ()) for name in guest.disks)
     complete = all(any(snapshot.name == guest.snapshot for snapshot in snapshots) for snapshots in held)
+    if guest.kept_from:
+        names = zip(guest.disks, guest.kept_from, strict=True)
+        complete = all(disk in pool.datasets or source in pool.datasets for disk, source in names)
     return (
         MET
         if complete
@@ -178,8 +178,8 @@ def recovery_steps(recovery: ReplicaRecovery, names: tuple[str, str], *, max_par
         yield disable_jobs_step(f"hold/{guest.vmid}", recovery.held, through=through, revert=Revert.in_lane(resume))
     for node in (guest.target, *recovery.importing):
         yield end_imports_step(node, (guest,), id=f"imports/{guest.vmid}/{node}", source=recovery.source)
-    if guest.back:
-        yield _rollback_step(recovery)
+    if guest.prepared_disks:
+        yield _prepare_step(recovery)
     yield verify_replicas_step((guest,), id=f"replicas/{guest.vmid}", lost=recovery.source, since=guest.moment or 0)
     yield _move_config_step(recovery, names)
     if resume:
@@ -188,29 +188,19 @@ def recovery_steps(recovery: ReplicaRecovery, names: tuple[str, str], *, max_par
         yield _start_step(recovery, max_parallel)
 
 
-def _rollback_step(recovery: ReplicaRecovery) -> ActionStep:
+def _prepare_step(recovery: ReplicaRecovery) -> ActionStep:
     guest = recovery.guest
-    snapshots = [f"{dataset}@{guest.snapshot}" for dataset in guest.back]
-    record = takeover_checks.rollback_record(guest, "")
     return ActionStep(
         id=f"back/{guest.vmid}",
-        title=f"roll back the disks of guest {guest.vmid} on {guest.target} to their last common snapshot",
+        title=preparation_title(f"guest {guest.vmid}", guest.target, keeps=bool(guest.kept_from)),
         gate=(
             partial(gates.still_owns, node=recovery.source, vmids=(guest.vmid,)),
             partial(gates.runs_nowhere_else, guests=(guest,)),
             partial(gates.does_not_run, node=guest.target, vmid=guest.vmid),
             partial(replica_is_intact, guest=guest),
         ),
-        act=(
-            Command(
-                guest.target,
-                ("/bin/sh", "-c", _ROLLBACK, "pvefleet-back", str(guest.vmid), record, *snapshots),
-                _SECONDS * len(snapshots),
-                note="; ".join(f"zfs rollback -r {full}" for full in snapshots),
-                may_refuse=True,
-            ),
-        ),
-        targets=(Target(guest.vmid, Access.DISCARDS),),
+        act=(prepare_command(guest, ""),),
+        targets=(preparation_target(guest),),
         done=(
             partial(
                 takeover_checks.disks_rolled_back, node=guest.target, guests=(guest,), lost=recovery.source, key=""

@@ -14,12 +14,12 @@ from pvefleet.engine.steps import ActionStep, OnResume, Revert, VerificationStep
 from pvefleet.facts.guests.pending_imports import PendingImport, Role
 from pvefleet.features.failover import takeover_checks
 from pvefleet.features.failover.decision import Relocated
-from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.features.guests.steps import pending_imports
 from pvefleet.features.guests.steps.import_commands import end_imports_command
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import unanimous_owners
 from pvefleet.model.replicas.target_only import pool_of
+from pvefleet.model.replicas.volumes import replication_time_of
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 _TIMEOUT = 30.0
@@ -31,7 +31,7 @@ def with_rollback_after_import(cluster: Cluster, guest: Relocated) -> Relocated:
     A disk that may have changed files is left out: discarding them needs the operator's consent.
     """
     pool = pool_of(cluster, guest.target)
-    if pool is None or not pending_imports.imports_into(cluster, guest.target, (guest.vmid,)):
+    if pool is None or guest.kept_from or not pending_imports.imports_into(cluster, guest.target, (guest.vmid,)):
         return guest
     return replace(
         guest, back=tuple(disk for disk in guest.disks if disk in guest.back or pool.has_changed(disk) is False)

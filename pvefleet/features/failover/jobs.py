@@ -7,11 +7,13 @@ from dataclasses import dataclass
 
 from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.guests.replicas.jobs import quorate_view
-from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.old_volumes import own_local_volumes
 from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.replicas.jobs import ReplicationView
 from pvefleet.model.replicas.target_only import Pool, pool_of, target_only_data_in_pools
+from pvefleet.model.replicas.unsalvaged import job_to
+from pvefleet.model.replicas.volumes import replication_time_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +56,16 @@ def jobs_to_disable(cluster: Cluster, going: Sequence[Relocated]) -> JobsToDisab
         else:
             held.append(job.id)
     return JobsToDisable(tuple(stopped), tuple(held))
+
+
+def volumes_without_job(cluster: Cluster, going: Sequence[Relocated]) -> tuple[tuple[int, tuple[str, ...]], ...]:
+    """Return the local volumes of each guest that will have no replication job to its failed node."""
+    view = cluster.replication
+    return tuple(
+        (guest.vmid, own_local_volumes(guest.vmid, view.configs[guest.vmid], view.storages.value))
+        for guest in going
+        if guest.disks and not job_to(view, guest.vmid, guest.target)
+    )
 
 
 def _run_destroys_data(view: ReplicationView, job: str, source: tuple[str, Pool], target: tuple[str, Pool]) -> bool:

@@ -1,4 +1,4 @@
-"""Choose the target node for each guest: the node with the newest replica, as long as it has enough capacity.
+"""Choose the target node for each guest: the node with the best copy of its disks, as long as it has enough capacity.
 
 Guests are placed in their startup order, so if capacity runs out, the guests that start last stay behind. Guests
 that are only assumed to have been running are placed after all others.
@@ -7,11 +7,12 @@ that are only assumed to have been running are placed after all others.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 
 from pvefleet.core.findings.failover import (
+    BACKUP_IS_NEWER,
     DATA_LOSS_EXCEEDS_RPO,
     DEVICE_OF_FAILED_NODE,
     DISK_TIMES_DIFFER,
@@ -24,18 +25,22 @@ from pvefleet.core.findings.failover import (
     REPLICA_MODIFIED,
     REPLICA_OF_UNKNOWN_GUEST,
 )
+from pvefleet.core.formatting import span
 from pvefleet.features.failover.decision import Decision, NotMoved, Rejected, Relocated, Risk
+from pvefleet.features.failover.prepare_disks import starting_from
 from pvefleet.features.guests.needs import LOCKS_OF_DEAD_TASKS, ROLLBACK_LOCK, Needs
 from pvefleet.features.guests.placement.fit import Doubt, Fit, Need
 from pvefleet.features.guests.placement.node_fit import can_start
 from pvefleet.features.guests.placement.target_node import TargetNode
-from pvefleet.features.guests.replicas.state import NO_REPLICA, Replica, identity_doubt, outdated_config_notes
+from pvefleet.features.guests.replicas.state import identity_doubt, outdated_config_notes
 from pvefleet.features.guests.startup import start_rank
+from pvefleet.model.copies.copy import NO_REPLICA, Copy, CopyKind, best_copy
 from pvefleet.model.evidence.last_write import LastWriteBounds
 from pvefleet.model.replicas.target_only import describe_writes
 
 _MAX_REPLICA_LAG = 900
 """The default interval of a replication job, in seconds. A greater difference between replicas is no accident."""
+_STALE_SECONDS = 86400
 _EXCLUDED_BY_TO = "--to selects another node"
 
 
@@ -44,7 +49,8 @@ class PlacementTerms:
     """The inputs for placement: when the guests last wrote, and the seconds that each may lose (None for any).
 
     The *assumed* guests are started although neither ``onboot`` nor a record says that they were running.
-    *known_since* has the time at which each guest certainly existed.
+    *known_since* has the time at which each guest certainly existed. *backups* returns a guest's backups, whose listing
+    can take minutes.
     """
 
     end: LastWriteBounds
@@ -53,6 +59,7 @@ class PlacementTerms:
     accepted: Collection[str] = ()
     assumed: Collection[int] = ()
     known_since: Mapping[int, int] = field(default_factory=dict)
+    backups: Callable[[int], Iterable[Copy]] = lambda _vmid: ()
 
 
 def place_guests(guests: Sequence[Needs], places: Sequence[TargetNode], terms: PlacementTerms) -> Decision:
@@ -69,18 +76,18 @@ def place_guests(guests: Sequence[Needs], places: Sequence[TargetNode], terms: P
 @dataclass(slots=True)
 class _Offer:
     place: TargetNode
-    copy: Replica
+    copy: Copy
     capacity_problem: str
     fit: Fit
     """The devices, files and keys without which the guest stays off on the node, and what could not be checked."""
 
     @property
-    def rank(self) -> tuple[bool, int, bool, bool, int]:
+    def rank(self) -> tuple[bool, tuple[int, bool], bool, bool, int]:
         """The lowest rank wins. A newer replica outranks a doubt: a slow source must not cost data."""
         fit = self.fit
         return (
             bool(self.capacity_problem),
-            -(self.copy.synced_at or 0),
+            self.copy.rank,
             bool(fit.obstacles),
             bool(fit.doubts),
             self.place.guests,
@@ -110,6 +117,7 @@ def _place(
     best = min(offers, key=lambda offer: offer.rank)
     rejected += [_passed_over(offer, best) for offer in found if offer is not best]
     risks = (
+        *_newer_backup_risks(guest, best.copy, terms),
         *_identity_risks(guest, best, found, terms.known_since.get(guest.vmid, 0)),
         *_risks(guest, best, terms),
         *_newer_replica_risks(best, offers),
@@ -117,19 +125,21 @@ def _place(
     )
     unaccepted = tuple(risk for risk in risks if f"{risk.code}:{guest.vmid}" not in terms.accepted)
     if unaccepted:
-        return NotMoved(guest.vmid, guest.type, guest.name, unaccepted[0].why, tuple(rejected), unaccepted)
+        why, needs_restore = unaccepted[0].why, unaccepted[0].code == BACKUP_IS_NEWER
+        return NotMoved(guest.vmid, guest.type, guest.name, why, tuple(rejected), unaccepted, needs_restore)
     start = should_start and not best.fit.obstacles
+    is_in_place = best.copy.kind is not CopyKind.SALVAGED
     best.place.reserve(guest, start=start)
-    return Relocated(
+    relocated = Relocated(
         vmid=guest.vmid,
         type=guest.type,
         name=guest.name,
         target=best.place.name,
-        moment=best.copy.synced_at,
+        moment=best.copy.time,
         lost=_data_loss(best.copy, terms.end),
         disks=tuple(disk.dataset for disk in guest.disks),
-        snapshot=best.copy.snapshot,
-        back=tuple(dict.fromkeys((*best.copy.newer_datasets, *best.copy.modified_datasets))),
+        snapshot="",
+        back=(),
         start=start,
         order=guest.startup.order,
         pause=guest.startup.up or 0,
@@ -137,16 +147,25 @@ def _place(
         rejected=tuple(rejected),
         risks=risks,
         stale=(
-            *(outdated_config_notes(guest, best.place.pool) if best.place.pool else ()),
+            *(outdated_config_notes(guest, best.place.pool) if best.place.pool and is_in_place else ()),
             *_missing_files(guest, best.place),
         ),
         media=guest.media,
         lost_at_most=_max_data_loss(best.copy, terms.end),
         kept_writes=tuple(f"not rolled back: {line}" for line in _writes(best.place, best.copy.unverified_datasets)),
-        destroyed_snapshots=best.copy.newer_snapshots,
         needs_rollback=needs_rollback,
         lacks_to_start=should_start and not start,
     )
+    return starting_from(relocated, best.copy, stamp=terms.end.gone)
+
+
+def _newer_backup_risks(guest: Needs, copy: Copy, terms: PlacementTerms) -> Iterator[Risk]:
+    """Yield a risk if a backup is the better copy. A replica from the last day does not wait for that listing."""
+    if copy.time is None or not (copy.has_own_writes or terms.end.gone - copy.time > _STALE_SECONDS):
+        return
+    best = best_copy((copy, *terms.backups(guest.vmid)))
+    if best and best.time and best is not copy:
+        yield Risk(BACKUP_IS_NEWER, f"its backup is {span(best.time - copy.time)} newer than {copy.noun}")
 
 
 def _has_no_replica(guest: Needs, places: Sequence[TargetNode], *, now: int) -> bool:
@@ -206,8 +225,8 @@ def _offers(
     wanted = [disk.dataset for disk in guest.disks]
     for place in places:
         # Most nodes have no replica of most guests, which is cheap to detect.
-        is_job_target = guest.vmid in place.replicas
-        if wanted and not is_job_target and place.pool is not None and place.pool.datasets.keys().isdisjoint(wanted):
+        pool = None if guest.vmid in place.replicas else place.pool
+        if wanted and pool and guest.vmid not in pool.set_aside and pool.datasets.keys().isdisjoint(wanted):
             if place.allowed:
                 rejected.append(_without_replica(place.name))
             continue
@@ -231,7 +250,7 @@ def _without_replica(node: str) -> Rejected:
 
 def _passed_over(offer: _Offer, best: _Offer) -> Rejected:
     """Return why a node that could also run the guest was not chosen."""
-    newer = (offer.copy.synced_at or 0) - (best.copy.synced_at or 0)
+    newer = (offer.copy.time or 0) - (best.copy.time or 0)
     if not offer.place.allowed:
         why = _EXCLUDED_BY_TO
     elif offer.capacity_problem and not best.capacity_problem:
@@ -243,31 +262,29 @@ def _passed_over(offer: _Offer, best: _Offer) -> Rejected:
     return Rejected(offer.place.name, why, max(0, newer))
 
 
-def _data_loss(copy: Replica, end: LastWriteBounds) -> int | None:
+def _data_loss(copy: Copy, end: LastWriteBounds) -> int | None:
     """Return the seconds of writes that a replica lacks, or None if its timestamp is implausible.
 
     The result is an upper bound if it is known when the node stopped, and otherwise a lower bound.
     """
-    if copy.synced_at is None:
+    if copy.time is None:
         return 0
-    if copy.synced_at > end.gone:
+    if copy.time > end.gone:
         return None
-    return (
-        end.gone - copy.synced_at if end.latest == end.gone else max(0, end.alive - (copy.taken_at or copy.synced_at))
-    )
+    return end.gone - copy.time if end.latest == end.gone else max(0, end.alive - (copy.taken_at or copy.time))
 
 
-def _max_data_loss(copy: Replica, end: LastWriteBounds) -> int | None:
+def _max_data_loss(copy: Copy, end: LastWriteBounds) -> int | None:
     """Return the seconds lost if the node kept running after it left the cluster; None if that does not apply."""
-    if copy.synced_at is None or copy.synced_at > end.gone or end.latest == end.gone:
+    if copy.time is None or copy.time > end.gone or end.latest == end.gone:
         return None
-    return end.latest - copy.synced_at
+    return end.latest - copy.time
 
 
 def _risks(guest: Needs, best: _Offer, terms: PlacementTerms) -> Iterator[Risk]:
     lost, at_most = _data_loss(best.copy, terms.end), _max_data_loss(best.copy, terms.end)
     if lost is None:
-        ahead = (best.copy.synced_at or 0) - terms.end.gone
+        ahead = (best.copy.time or 0) - terms.end.gone
         known = f"the replica's timestamp is {ahead} s later than the node's failure"
         why = known if terms.end.gone else "the time of the node's failure is unknown"
         yield Risk(REPLICA_DATED_AFTER_FAILURE, f"{why}, so the data loss cannot be calculated")
@@ -300,8 +317,8 @@ def _newer_replica_risks(best: _Offer, offers: Sequence[_Offer]) -> Iterator[Ris
     """Yield a risk if a much newer replica is not used because its node lacks capacity."""
     if len(offers) == 1:
         return
-    newest = max(offers, key=lambda offer: offer.copy.synced_at or 0)
-    older = (newest.copy.synced_at or 0) - (best.copy.synced_at or 0)
+    newest = max(offers, key=lambda offer: offer.copy.time or 0)
+    older = (newest.copy.time or 0) - (best.copy.time or 0)
     if older > _MAX_REPLICA_LAG:
         yield Risk(
             NO_CAPACITY_AT_NEWEST_REPLICA,

@@ -23,7 +23,7 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, SafetyCritical, Traits
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.engine.steps import Revert, Step
+from pvefleet.engine.steps import ActionStep, Revert, Step
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.demand import ask
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
@@ -38,6 +38,7 @@ from pvefleet.features.failover import jobs as failover_jobs
 from pvefleet.features.failover.decide import FailoverOptions, decide_failover, last_possible_write
 from pvefleet.features.failover.decision import Decision, Relocated
 from pvefleet.features.failover.import_steps import end_imports_step, verify_replicas_step, with_rollback_after_import
+from pvefleet.features.failover.intended import guests_to_owe
 from pvefleet.features.failover.migration_targets import waiting_target_findings
 from pvefleet.features.failover.refusal import refusal_advice
 from pvefleet.features.failover.start_steps import health_step, start_steps
@@ -47,12 +48,12 @@ from pvefleet.features.failover.takeover_steps import (
     disable_jobs_step,
     enable_jobs_step,
     move_configs_step,
+    prepare_disks_step,
     release_from_ha_step,
-    rollback_step,
     unlock_step,
 )
 from pvefleet.features.guests import rescue
-from pvefleet.features.guests.owed_steps import record_failover_step
+from pvefleet.features.guests.owed_steps import Move, NodeFailure, record_failure_step
 from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.downtime import impact_line
@@ -60,6 +61,7 @@ from pvefleet.features.guests.steps.pending_imports import unread_import_finding
 from pvefleet.features.ha import release_guests
 from pvefleet.features.ha.release_guests import ResourceInError
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.redundancy import last_copy_lines
 from pvefleet.model.guests import owed
 from pvefleet.model.nodes.black_box import last_seen_findings
 from pvefleet.model.quorum import departure
@@ -82,7 +84,8 @@ class Premise:
         released: the service ID and the requested state of each guest that is released from HA.
         forced: the cluster is quorate only because the expected votes were lowered.
         given_up: the released resources that are in the HA state ``error``.
-        owed: the moved guests that were or may have been running. None if the run does not record the failover.
+        owed: the guests that should be running. None if the run does not record the failure.
+        left_volumes: the local volumes of the moved guests that have no job to keep track of them.
         without_replica: the guests that stay because they have no replica.
         max_loss: the seconds of writes that a guest loses in the worst case.
     """
@@ -100,6 +103,7 @@ class Premise:
     owed: tuple[int, ...] | None = field(default=None, compare=False)
     without_replica: tuple[int, ...] = field(default=(), compare=False)
     max_loss: int = field(default=0, compare=False)
+    left_volumes: tuple[tuple[int, tuple[str, ...]], ...] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,6 +159,7 @@ class Failover(Procedure[Premise]):
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         going, not_moved = premise.going, set(premise.staying)
+        until = f"{self.wish.lost} is back and the guests are failed back"
         staying = (guest for guest in cluster.guests if guest.vmid in not_moved)
         return (
             *impact_line("started on another node", (guest for guest in going if guest.start)),
@@ -162,6 +167,7 @@ class Failover(Procedure[Premise]):
                 cluster, self.wish.start, self.wish.lost, going, selector=self.wish.guests, now=cluster_time(cluster)
             ),
             *impact_line("not moved by this run", staying),
+            *last_copy_lines(cluster, {guest.vmid: {guest.target} for guest in going if guest.disks}, until=until),
             *((_NOT_RECORDED,) if premise.owed is None else ()),
             data_loss.failover_loss(going, last_possible_write(cluster, self.wish)),
         )
@@ -203,13 +209,24 @@ class Failover(Procedure[Premise]):
             ),
             forced=failover_jobs.is_quorum_forced(cluster),
             given_up=release_guests.resources_in_error(cluster, sids=[guest.ha for guest in going if guest.ha]),
-            owed=rescue.owed_a_start(cluster, self.wish.lost, [guest.vmid for guest in going]),
+            owed=guests_to_owe(cluster, self.wish.lost, frozenset(guest.vmid for guest in going)),
+            left_volumes=failover_jobs.volumes_without_job(cluster, going),
             without_replica=decision.without_replica,
             max_loss=data_loss.worst_seconds(going, last_possible_write(cluster, self.wish)),
         )
 
+    def record_of_refusal(self, cluster: Cluster) -> ActionStep | None:
+        """Record the guests that should be running if none can be moved, because no run will."""
+        lost, members = self.wish.lost, [member.name for member in cluster.quorate_nodes]
+        since = departure.left_membership_at(cluster, lost)
+        if not members or since is None or cluster.responding_node(lost) or cluster.membership.seen_by(lost):
+            return None
+        vmids = None if self._decide(cluster).going else guests_to_owe(cluster, lost, frozenset())
+        failure = NodeFailure(cluster.names.in_cluster(lost), since, self.name, f"{since}", vmids or ())
+        return record_failure_step(prefer_writable(cluster, members)[0], failure) if vmids else None
+
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane: end imports, disable jobs, roll back disks, move configurations, start guests."""
+        """Yield one lane: end imports, disable jobs, prepare disks, move configurations, start guests."""
         yield Lane(tuple(self._steps(premise)))
 
     def run_details(self, outcome: Outcome[Premise]) -> Details:
@@ -228,6 +245,7 @@ class Failover(Procedure[Premise]):
         for vmid in (guest.vmid for guest in premise.going if guest.needs_rollback):
             text = f"repeat the interrupted rollback of guest {vmid} before you start it; the command is shown by"
             yield pvefleet_step(text, TaskCall("guest.list", vmid))
+        yield from filter(None, map(failover_findings.kept_snapshot_step, premise.going))
         to_restore = premise.without_replica if outcome.observe else ()
         if staying := [vmid for vmid in premise.staying if vmid not in to_restore]:
             yield remark(f"left on {lost} and down, unless recovered by HA: {gates.format_vmids(staying)}")
@@ -259,6 +277,11 @@ class Failover(Procedure[Premise]):
         # This comes first because HA does not wait, and disabling a job may wait two minutes for a lock.
         for node in sorted(premise.pve_names.keys() - {lost}):
             yield end_imports_step(node, going, id=f"imports/{node}", staying=premise.staying, since=premise.since)
+        if premise.owed is not None:
+            names, volumes = premise.pve_names, dict(premise.left_volumes)
+            moves = (Move(guest.vmid, names[guest.target], guest.start, volumes.get(guest.vmid)) for guest in going)
+            failure = NodeFailure(names[lost], premise.since, self.name, handover.key, premise.owed, tuple(moves))
+            yield record_failure_step(through, failure)
         if premise.stopped:
             # The undo enables the jobs only if their guests are back on the failed node.
             home = partial(gates.still_owns, node=lost, vmids=tuple(guest.vmid for guest in going))
@@ -269,14 +292,14 @@ class Failover(Procedure[Premise]):
             yield disable_jobs_step("jobs/hold", premise.held, through=through, revert=Revert.in_lane(resume))
         if premise.released:
             yield release_from_ha_step(premise.released, handover, premise.given_up)
-        for target in dict.fromkeys(guest.target for guest in going if guest.back):
-            yield rollback_step(target, [guest for guest in going if guest.back and guest.target == target], handover)
+        to_prepare: dict[tuple[str, bool], list[Relocated]] = {}
+        for guest in (guest for guest in going if guest.prepared_disks):
+            to_prepare.setdefault((guest.target, bool(guest.kept_from)), []).append(guest)
+        for (target, _), guests in to_prepare.items():
+            yield prepare_disks_step(target, guests, handover)
         if any(guest.disks for guest in going):
             yield verify_replicas_step(going, id="replicas", lost=lost, key=handover.key, since=premise.since)
         yield move_configs_step(going, handover)
-        if premise.owed is not None:
-            home_name, moved = premise.pve_names[lost], [guest.vmid for guest in going]
-            yield record_failover_step(through, home=home_name, moved=moved, owed=premise.owed, event=handover.key)
         if resume:
             yield resume
         if locked := [guest for guest in going if guest.unlock]:

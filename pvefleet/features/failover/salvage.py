@@ -32,16 +32,20 @@ from pvefleet.engine.targets import Target
 from pvefleet.features.failover.logical_volumes import check_paths, new_paths
 from pvefleet.features.guests import rescue
 from pvefleet.features.guests.listing import selector_scope
+from pvefleet.features.guests.owed_steps import forget_volumes_step
 from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.replicas.jobs import quorate_view, require_quorate_view
 from pvefleet.features.guests.replicas.last_copy import disks_missing_on_owner
-from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.features.guests.selector import ALL_GUESTS, parse, select
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.gates import known_pool
 from pvefleet.features.guests.steps.pending_imports import blocking_import_findings, no_import_pending, with_import_gate
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.copy import CopyKind
+from pvefleet.model.copies.listing import spare_copies
 from pvefleet.model.copies.old_volumes import OldVolumes, old_volumes, volume_name
+from pvefleet.model.copies.redundancy import last_copy_lines
+from pvefleet.model.guests.owed import recorded_entry
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target, has_no_zfs
 from pvefleet.model.replicas.target_only import (
     Pool,
@@ -54,7 +58,7 @@ from pvefleet.model.replicas.target_only import (
 )
 from pvefleet.model.replicas.unreplicated import displaced_guests
 from pvefleet.model.replicas.unsalvaged import job_to
-from pvefleet.model.replicas.volumes import dataset_of, refers_to
+from pvefleet.model.replicas.volumes import dataset_of, refers_to, replication_time_of
 from pvefleet.model.verdict import MET, Verdict, is_blocked, unmet
 
 _SECONDS = 30.0
@@ -103,7 +107,7 @@ def _volumes_of_restored_guests(cluster: Cluster, node: str, selector: str) -> I
                 paths = new_paths(volume_name(volume), storage, cluster.node(node).volumes_on(storage.id).or_else(()))
                 yield from (SalvagedVolume(old.vmid, *pair, lvm_storage=storage.id) for pair in paths.items())
             elif pool and (dataset := dataset_of(volume, view.storages.value)) in pool.datasets:
-                yield _salvaged_volume(old.vmid, dataset, pool)
+                yield _salvaged_volume(cluster, old.vmid, dataset, pool)
 
 
 def _replicated_volumes(cluster: Cluster, node: str, selector: str) -> tuple[SalvagedVolume, ...]:
@@ -133,7 +137,7 @@ def _replicated_volumes(cluster: Cluster, node: str, selector: str) -> tuple[Sal
         # No run deletes a disk that was added after the last replication, but nothing refers to that data any more.
         if data or (detached and job in stopped):
             datasets = (*(dataset for dataset in volumes.values() if dataset in pool.datasets), *detached)
-            found += [_salvaged_volume(vmid, dataset, pool) for dataset in datasets]
+            found += [_salvaged_volume(cluster, vmid, dataset, pool) for dataset in datasets]
     return tuple(found)
 
 
@@ -153,10 +157,13 @@ def _detached_disks(
     return datasets
 
 
-def _salvaged_volume(vmid: int, dataset: str, pool: Pool) -> SalvagedVolume:
-    """Return a volume with its new name, which belongs to no guest and has the time of its last replication."""
+def _salvaged_volume(cluster: Cluster, vmid: int, dataset: str, pool: Pool) -> SalvagedVolume:
+    """Return a volume with its new name, which belongs to no guest and has the time of its data."""
     parent, _, name = dataset.rpartition("/")
     last = max((replication_time_of(snapshot.name) or 0 for snapshot in pool.snapshots.get(dataset, ())), default=0)
+    for copy in spare_copies(cluster, vmid):
+        if (copy.node, copy.kind) == (pool.node, CopyKind.FORMER_OWNER) and dataset in copy.volumes:
+            last = copy.time or last
     names = (f"{parent}/salvage-{number}-{name}" for number in count(last))
     aside = next(candidate for candidate in names if candidate not in pool.datasets)
     return SalvagedVolume(vmid, dataset, aside, pool.datasets[dataset].reservation)
@@ -341,10 +348,14 @@ def datasets_are_absent(cluster: Cluster, *, node: str, datasets: Sequence[str])
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """The volumes that the plan renames, and the guests that it must skip, each with the reason."""
+    """The volumes that the plan renames, and the guests that it must skip, each with the reason.
+
+    The *recorded* guests do not fail back to the node, so nothing else would remove their volumes from the record.
+    """
 
     volumes: tuple[SalvagedVolume, ...]
     blocked: tuple[tuple[int, str], ...] = ()
+    recorded: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -385,7 +396,16 @@ class Salvage(Procedure[Premise]):
         for name in (volume.dataset for volume in _on_zfs(premise.volumes)):
             if pool and (written := pool.datasets[name].written) and not pool.has_changed(name):
                 lines.append(f"{name}: {describe_writes(written, may_be_harmless=True)}")
-        return (*lines[:3], f"and {len(lines) - 3} more") if len(lines) > 4 else tuple(lines)
+        shown = (*lines[:3], f"and {len(lines) - 3} more") if len(lines) > 4 else tuple(lines)
+        return (*shown, *self._redundancy(premise, cluster))
+
+    def _redundancy(self, premise: Premise, cluster: Cluster) -> Iterator[str]:
+        vmids = {volume.vmid for volume in premise.volumes if job_to(cluster.replication, volume.vmid, self.node)}
+        until = f"the next replication to {self.node}, which is a full transfer"
+        yield from last_copy_lines(cluster, {vmid: {self.node} for vmid in vmids}, until=until)
+        resources = (resource for resource in cluster.ha.resources.or_else({}).values() if resource.state != "ignored")
+        if managed := sorted(vmids & {resource.vmid for resource in resources}):
+            yield f"until then, a recovery by HA on {self.node} fails for lack of disks: {gates.format_vmids(managed)}"
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         volumes = volumes_to_salvage(cluster, self.node, self.guests)
@@ -410,14 +430,17 @@ class Salvage(Procedure[Premise]):
                 )
             message = f"{self.node} has no unreplicated data that replication would overwrite"
             raise NothingToDo(message, hint=self._after_salvage(cluster))
-        return Premise(volumes, blocked)
+        entries = filter(None, (recorded_entry(cluster, vmid) for vmid in sorted({volume.vmid for volume in volumes})))
+        name = cluster.names.in_cluster(self.node)
+        return Premise(volumes, blocked, tuple(entry.vmid for entry in entries if name in entry.volumes_elsewhere))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         by_guest = defaultdict(list)
         for volume in premise.volumes:
             by_guest[volume.vmid].append(volume)
         for vmid, volumes in by_guest.items():
-            yield Lane((self._rename_step(vmid, tuple(volumes)),))
+            forget = (forget_volumes_step(self.node, vmid),) if vmid in premise.recorded else ()
+            yield Lane((self._rename_step(vmid, tuple(volumes)), *forget))
         for vmid, reason in premise.blocked:
             step = VerificationStep(
                 id=f"skip/{vmid}",

@@ -17,6 +17,7 @@ from pvefleet.features.guests.steps.gates import (
     is_running_on_target,
     is_unlocked_on_target,
     known_pool,
+    unknown_owners,
 )
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import unanimous_owners
@@ -32,7 +33,8 @@ def owned_by_source_or_target(cluster: Cluster, *, lost: str, guests: Iterable[T
 
     Several nodes may have to run the moves, so an interrupted step continues with the remaining guests.
     """
-    known = unanimous_owners(cluster).value
+    if (known := unanimous_owners(cluster).or_none) is None:
+        return unknown_owners(cluster)
     elsewhere = [guest.vmid for guest in guests if known.get(guest.vmid) not in (lost, guest.target)]
     return unmet(f"{lost} no longer owns {format_vmids(elsewhere)}") if elsewhere else MET
 
@@ -50,7 +52,8 @@ def never_ran_on_target(cluster: Cluster, *, guests: Sequence[Relocated], lost: 
     ZFS counts written bytes from the newest snapshot, so a later snapshot would hide writes and also fails the check.
     Guests that the node *lost* still owns were never moved and are skipped.
     """
-    known = unanimous_owners(cluster).value
+    if (known := unanimous_owners(cluster).or_none) is None:
+        return unknown_owners(cluster)
     for guest in guests:
         if known.get(guest.vmid) == lost:
             continue
@@ -72,7 +75,8 @@ def _is_newest(pool: Pool, dataset: str, snapshot: str) -> bool:
 
 def moved_or_failed(cluster: Cluster, *, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
     """Check that each guest has left the failed node, or that its move is known to have failed."""
-    known = unanimous_owners(cluster).value
+    if (known := unanimous_owners(cluster).or_none) is None:
+        return unknown_owners(cluster)
     left = [guest.vmid for guest in guests if known.get(guest.vmid) == lost and not _move_failure(cluster, guest, key)]
     return unmet(f"{lost} still owns {format_vmids(left)}") if left else MET
 
@@ -122,7 +126,8 @@ def starts_have_ended(cluster: Cluster, *, guests: Sequence[TargetedGuest], key:
 
 def all_failed_over(cluster: Cluster, *, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
     """Check that each guest is on its target and is running if it should be. Report why for guests that failed."""
-    known = unanimous_owners(cluster).value
+    if (known := unanimous_owners(cluster).or_none) is None:
+        return unknown_owners(cluster)
     waiting, failed, ended = [], [], False
     for guest in guests:
         if known.get(guest.vmid) == lost:
@@ -179,9 +184,9 @@ def disks_rolled_back(cluster: Cluster, *, node: str, guests: Sequence[Relocated
             continue
         pool = known_pool(cluster, node)
         record = task_on(cluster, node=node, task=rollback_record(guest, key))
-        for name in guest.back:
+        for name in guest.prepared_disks:
             if not _is_newest(pool, name, guest.snapshot):
-                return unmet(f"ZFS volume {name} on {node} has not been rolled back to {guest.snapshot}")
+                return unmet(f"ZFS volume {name} on {node} does not end with snapshot {guest.snapshot}")
             if pool.datasets[name].written and (record is None or record.exit != 0):
                 return unmet(f"ZFS volume {name} on {node} was modified after its last snapshot")
     return MET
@@ -193,7 +198,8 @@ def replicas_match_plan(cluster: Cluster, *, guests: Sequence[Relocated], lost: 
     After the plan was made, an import may have completed a snapshot, or its error handler may have removed one. A guest
     that has moved may have snapshots of its own, which are those from after the Unix time *since*.
     """
-    known = unanimous_owners(cluster).value
+    if (known := unanimous_owners(cluster).or_none) is None:
+        return unknown_owners(cluster)
     for guest in guests:
         owner = known.get(guest.vmid)
         if not guest.disks or owner not in (lost, guest.target) or is_running_on_target(cluster, guest):

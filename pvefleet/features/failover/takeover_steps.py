@@ -17,10 +17,16 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import attempts, expected_findings
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.steps import ActionStep, OnResume, Revert
-from pvefleet.engine.targets import Access, guest_targets, guests_of_jobs, resource_targets
+from pvefleet.engine.targets import guest_targets, guests_of_jobs, resource_targets
 from pvefleet.facts.runs.detached import FOLDER
 from pvefleet.features.failover import takeover_checks
 from pvefleet.features.failover.decision import Relocated
+from pvefleet.features.failover.prepare_disks import (
+    IS_HELD_BY_HA,
+    preparation_target,
+    preparation_title,
+    prepare_command,
+)
 from pvefleet.features.guests.locks.removal import unlock_command
 from pvefleet.features.guests.placement.replica_fit import reenabling_loses_no_data
 from pvefleet.features.guests.replicas import jobs as replication_jobs
@@ -41,41 +47,16 @@ _MOVE_SECONDS = 5.0
 """A rename in /etc/pve takes milliseconds, but it waits for the other nodes if the cluster is under load."""
 PROPAGATION_SECONDS = 15.0
 """Seconds until every node sees a change in /etc/pve."""
-_ROLLBACK_SECONDS = 60.0
-
-# A guest that HA should have released but still manages may be started only by HA. If resources.cfg cannot be read, the
-# guest counts as managed.
-_IS_HELD_BY_HA = """\
-held() {
-  [ -n "$1" ] && [ -e /etc/pve/ha/resources.cfg ] || return 1
-  timeout 5 awk -v sid="$1" '
-    /^[a-z]+:/ { mine = $1 $2 == sid; if (mine) held = 1 }
-    mine && $1 == "state" { held = $2 != "ignored" }
-    END { exit !held }' /etc/pve/ha/resources.cfg
-  [ $? -ne 1 ]
-}
-"""
 
 _MOVE = shell_script(
     __package__,
     "move_configs.sh",
     attempts.RECORD_FUNCTION,
-    _IS_HELD_BY_HA,
+    IS_HELD_BY_HA,
     FOLDER=FOLDER,
     MOVE_SECONDS=round(_MOVE_SECONDS),
     REFUSED=REFUSED,
 )
-
-_ROLLBACK = f"""\
-{attempts.RECORD_SUCCESS_FUNCTION}{_IS_HELD_BY_HA}
-id=$1 sid=$2 record=$3
-shift 3
-[ -d /etc/pve/nodes ] || {{ echo "/etc/pve is not mounted, so the owner of guest $id is unknown"; exit 1; }}
-if held "$sid"; then echo "HA still manages $sid"; exit 1; fi
-if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "guest $id is already on this node"; exit 1; fi
-for snapshot; do zfs rollback -r "$snapshot" || exit; done
-note_success "$record"
-"""
 
 
 def disable_jobs_step(id: str, jobs: Sequence[str], *, through: str, revert: Revert | None = None) -> ActionStep:
@@ -152,12 +133,11 @@ class Takeover:
     def take(self, guests: Sequence[Relocated]) -> Iterator[Command]:
         """Yield the commands that move the guests' configurations to their target nodes.
 
-        If a guest's disks were rolled back, its target node runs the move, because that node knows whether the rollback
-        failed.
+        If a guest's disks were prepared, its target node runs the move, because that node knows whether that failed.
         """
         by_node: dict[str, list[Relocated]] = {}
         for guest in guests:
-            by_node.setdefault(guest.target if guest.back else self.through, []).append(guest)
+            by_node.setdefault(guest.target if guest.prepared_disks else self.through, []).append(guest)
         for number, (node, node_guests) in enumerate(by_node.items()):
             # Only the first command may refuse. Once a guest has moved, the step has acted.
             yield replace(self.move(node_guests), node=node, may_refuse=number == 0)
@@ -219,23 +199,23 @@ def release_from_ha_step(
     )
 
 
-def rollback_step(node: str, guests: Sequence[Relocated], handover: Takeover) -> ActionStep:
-    """Return the step that rolls each guest's disks back to the latest snapshot that all of them share.
+def prepare_disks_step(node: str, guests: Sequence[Relocated], handover: Takeover) -> ActionStep:
+    """Return the step that rolls back the guests' replicas, or saves their old disks. It does the same for all.
 
-    A guest whose rollback fails stays where it is and does not block the others.
+    A guest for which that fails stays where it is and does not block the others.
     """
-    vmids = tuple(guest.vmid for guest in guests)
+    vmids, keeps = tuple(guest.vmid for guest in guests), bool(guests[0].kept_from)
     return ActionStep(
-        id=f"back/{node}",
-        title=f"roll back the disks of {format_guests(guests)} on {node} to their last common snapshot",
+        id=f"{'keep' if keeps else 'back'}/{node}",
+        title=preparation_title(format_guests(guests), node, keeps=keeps),
         gate=(
             partial(expected.are_confirmed_down, names=(handover.lost,)),
             partial(departure.is_still_offline, lost=handover.lost, since=handover.since),
             partial(gates.still_owns, node=handover.lost, vmids=vmids),
         ),
         continues_after_failure=True,
-        act=tuple(_roll_back(guest, handover) for guest in guests),
-        targets=guest_targets(vmids, Access.DISCARDS),
+        act=tuple(_prepare(guest, handover) for guest in guests),
+        targets=tuple(map(preparation_target, guests)),
         done=(
             partial(
                 takeover_checks.disks_rolled_back, node=node, guests=tuple(guests), lost=handover.lost, key=handover.key
@@ -245,16 +225,9 @@ def rollback_step(node: str, guests: Sequence[Relocated], handover: Takeover) ->
     )
 
 
-def _roll_back(guest: Relocated, handover: Takeover) -> Command:
-    snapshots = [f"{dataset}@{guest.snapshot}" for dataset in guest.back]
-    record = takeover_checks.rollback_record(guest, handover.key)
-    return attempts.recorded_command(
-        guest.target,
-        takeover_checks.task_name("back", guest, handover.key),
-        ("/bin/sh", "-c", _ROLLBACK, "pvefleet-back", str(guest.vmid), guest.ha, record, *snapshots),
-        seconds=_ROLLBACK_SECONDS * len(snapshots),
-        note="; ".join(f"zfs rollback -r {full}" for full in snapshots),
-    )
+def _prepare(guest: Relocated, handover: Takeover) -> Command:
+    command, task = prepare_command(guest, handover.key), takeover_checks.task_name("back", guest, handover.key)
+    return attempts.recorded_command(guest.target, task, command.argv, seconds=command.timeout, note=command.note)
 
 
 def move_configs_step(guests: Sequence[Relocated], handover: Takeover) -> ActionStep:

@@ -16,6 +16,7 @@ from pvefleet.core.storage.types import is_shared
 from pvefleet.facts.guests.prerequisites import Version, pinned_version
 from pvefleet.features.guests.cpu_models import required_cpu_flags
 from pvefleet.features.guests.startup import Startup, parse_startup
+from pvefleet.model.copies.zfs import LocalDisk
 from pvefleet.model.guests.identity import creation_time, registration_time
 from pvefleet.model.replicas.volumes import (
     Volume,
@@ -58,15 +59,6 @@ the new VM of a clone, whose disks are still being copied.
 """
 ROLLBACK_LOCK = "rollback"
 """The lock of a guest of which only some disks may have been rolled back. Repeating the rollback repairs the guest."""
-
-
-@dataclass(frozen=True, slots=True)
-class LocalDisk:
-    """A disk on local ZFS, such as ``scsi0`` with ``32G``. Its dataset has the same name on every node."""
-
-    key: str
-    dataset: str
-    size: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,20 +4,23 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from pvefleet.features.guests.backup.etc_pve_on_node import (
     Files,
     Mounted,
+    Record,
     locked,
     read_identity,
     read_record,
     write_record,
 )
+from pvefleet.model.guests.identity import is_another_guest
 
 RECORD = "pvefleet-owed-starts.json"
 LOCKS = ("file-pvefleet-owed-starts_json",)
+_WAY_BACK = ("home", "target", "left_at", "volumes", "volumes_elsewhere")
 
 
 def owe(files: Files, reasons: Mapping[str, Iterable[int]], *, by: str, event: str, now: int) -> None:
@@ -29,55 +32,76 @@ def owe(files: Files, reasons: Mapping[str, Iterable[int]], *, by: str, event: s
             if before.get("event") != event:
                 identity = read_identity(files, configs.get(vmid))
                 start = {"by": by, "event": event, "since": now, "reason": reason, "identity": identity}
-                failback = {key: before[key] for key in ("home", "target", "volumes") if key in before}
-                record["guests"][str(vmid)] = {**start, **failback}
+                record["guests"][str(vmid)] = start | {key: before[key] for key in _WAY_BACK if key in before}
     write_record(files, RECORD, record)
 
 
-def record_failover(
-    files: Files, home: str, moved: Iterable[int], owed: Collection[int], *, event: str, now: int
-) -> None:
-    """Record that the guests have left the node *home*, and that those in *owed* should be running."""
+def record_failure(files: Files, failure: Record, *, now: int) -> None:
+    """Record what a node's failure means for its guests. *failure* has the fields of ``NodeFailure``."""
     record, configs = read_record(files, RECORD), files.guest_configs()
-    for vmid in moved:
-        if record["guests"].get(str(vmid), {}).get("event") != event:
-            record["guests"][str(vmid)] = {
-                "by": "guest.failover",
-                "event": event,
-                "since": now,
-                "reason": f"the guest may have been running when {home} failed",
-                "identity": read_identity(files, configs.get(vmid)),
-                "start": vmid in owed,
-                "home": home,
-                "target": _owner(configs, vmid),
-            }
+    node, moves = failure["node"], {move["vmid"]: move for move in failure["moves"]}
+    for vmid in {*failure["owed"], *moves}:
+        before, identity = record["guests"].get(str(vmid), {}), read_identity(files, configs.get(vmid))
+        if is_another_guest(before.get("identity", {}), identity):
+            before = {}
+        identity = {**before.get("identity", {}), **identity}
+        move = moves.get(vmid)
+        is_same_failure = (before.get("failed_node"), before.get("failed_at")) == (node, failure["at"])
+        if is_same_failure and (move is None or before["event"] == failure["event"]):
+            continue
+        is_started, is_discarded = bool(move and move["is_started"]), is_same_failure and not before["start"]
+        record["guests"][str(vmid)] = {
+            "by": failure["by"],
+            "event": failure["event"],
+            "since": now,
+            "reason": f"the guest may have been running when {node} failed",
+            # A restore gives the guest a new uid.
+            "identity": {name: value for name, value in identity.items() if name != "uid" or not move},
+            "start": is_started or (vmid in failure["owed"] and not is_discarded),
+            "is_started": is_started,
+            "failed_node": node,
+            "failed_at": failure["at"],
+            **_way_back(before, node, failure["at"], move),
+        }
     write_record(files, RECORD, record)
 
 
-def record_restore(
-    files: Files, home: str, vmid: int, volumes: Iterable[str], *, keep_start: bool, event: str, now: int
-) -> None:
-    """Record that a restored guest has left its local *volumes* on the node *home*."""
-    record, configs = read_record(files, RECORD), files.guest_configs()
-    entry = {"by": "guest.restore", "event": event, "since": now, "reason": "", "start": False}
-    record["guests"][str(vmid)] = {
-        **(record["guests"].get(str(vmid), entry) if keep_start else entry),
-        "identity": read_identity(files, configs.get(vmid)),
-        "home": home,
-        "target": _owner(configs, vmid),
-        "volumes": list(volumes),
-    }
-    write_record(files, RECORD, record)
+def _way_back(before: Record, node: str, failed_at: int, move: Record | None) -> Record:
+    """Return the guest's home and its former nodes. A guest whose earlier rescue is unfinished keeps its home."""
+    left_at, volumes = dict(before.get("left_at", {})), dict(before.get("volumes_elsewhere", {}))
+    if "volumes" in before:
+        volumes[before["home"]] = before["volumes"]
+    home = before["home"] if node == before.get("target") or node in left_at else node
+    if move:
+        left_at[node] = failed_at
+        if move["volumes"] is not None:
+            volumes[node] = move["volumes"]
+    at_home = {"volumes": volumes.pop(home)} if home in volumes else {}
+    target = move["target"] if move else node
+    return {"home": home, "target": target, "left_at": left_at, "volumes_elsewhere": volumes, **at_home}
 
 
-def forget(files: Files, vmids: Iterable[int], *, keep_failback: bool = True) -> None:
-    """Remove guests from the record. With *keep_failback*, a guest that has yet to fail back only loses its start."""
+def forget(files: Files, vmids: Iterable[int], *, start: bool = False, home: bool = False, node: str = "") -> None:
+    """Forget the guests' *start*, their *home*, or their old volumes on a *node* other than their home."""
     record, configs = read_record(files, RECORD), files.guest_configs()
     for vmid in vmids:
-        guest = record["guests"].pop(str(vmid), {})
-        if keep_failback and guest.get("home") != guest.get("target") == _owner(configs, vmid):
-            record["guests"][str(vmid)] = {**guest, "start": False}
+        guest, owner = record["guests"].pop(str(vmid), {}), _owner(configs, vmid)
+        guest["start"] = guest.get("start", True) and not start
+        guest.get("volumes_elsewhere", {}).pop(node, None)
+        if home:
+            guest.pop("volumes", None)
+            guest |= {"home": owner, "target": owner, "failed_node": ""}
+        is_away = guest.get("home") != owner and owner in (guest.get("target"), *guest.get("left_at", ()))
+        has_volumes = any(name != owner for name in guest.get("volumes_elsewhere", ()))
+        # The entry of a guest on its failed node keeps a later command from recording the start again.
+        if owner and "by" in guest and (guest["start"] or is_away or has_volumes or _is_stranded(files, guest, owner)):
+            record["guests"][str(vmid)] = guest
     write_record(files, RECORD, record)
+
+
+def _is_stranded(files: Files, guest: Record, owner: str) -> bool:
+    members = json.loads(files.read(".members") or "{}").get("nodelist", {})
+    return guest.get("failed_node") == owner and not members.get(owner, {}).get("online", True)
 
 
 def _owner(configs: Mapping[int, str], vmid: int) -> str:
@@ -85,25 +109,22 @@ def _owner(configs: Mapping[int, str], vmid: int) -> str:
 
 
 def main(root: str, action: str, *arguments: str) -> None:
-    """Run an action on the /etc/pve at *root*. REASONS, MOVED, OWED and KEEP_START are JSON.
+    """Run an action on the /etc/pve at *root*. REASONS and FAILURE are JSON.
 
-    The actions are ``owe BY EVENT REASONS``, ``failover HOME EVENT MOVED OWED``,
-    ``restore HOME EVENT VMID KEEP_START VOLUME...``, ``forget VMID...`` for starts, and ``remove VMID...`` for starts
-    and failbacks.
+    The actions are ``owe BY EVENT REASONS``, ``failure FAILURE``, ``forget VMID...`` for starts, ``remove VMID...`` for
+    starts and failbacks, and ``salvaged VMID...`` for the volumes on this node.
     """
     files = Mounted(Path(root))
     with locked(root, LOCKS) as now:
         if action == "owe":
             by, event, reasons = arguments
             owe(files, json.loads(reasons), by=by, event=event, now=now)
-        elif action == "failover":
-            home, event, moved, owed = arguments
-            record_failover(files, home, json.loads(moved), json.loads(owed), event=event, now=now)
-        elif action == "restore":
-            home, event, vmid, keep_start, *volumes = arguments
-            record_restore(files, home, int(vmid), volumes, keep_start=json.loads(keep_start), event=event, now=now)
+        elif action == "failure":
+            record_failure(files, json.loads(arguments[0]), now=now)
+        elif action == "salvaged":
+            forget(files, map(int, arguments), node=Path(root, "local").readlink().name)
         else:
-            forget(files, map(int, arguments), keep_failback=action == "forget")
+            forget(files, map(int, arguments), start=True, home=action == "remove")
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass
 from functools import partial
 
 from pvefleet.core.node_runtime.programs import python_program
@@ -43,28 +44,51 @@ def forget_starts_step(node: str, vmids: Sequence[int], *, id: str) -> ActionSte
     return _step(id, title, node, ("forget", *map(str, vmids)), partial(_are_forgotten, node=node, vmids=vmids))
 
 
-def record_failover_step(node: str, *, home: str, moved: Sequence[int], owed: Sequence[int], event: str) -> ActionStep:
-    """Return the step that records through the quorate *node* that guests have left *home*.
+@dataclass(frozen=True, slots=True)
+class Move:
+    """A guest that leaves its failed node for *target*, which is a name in the cluster.
 
-    *home* is the cluster's name of the failed node, and *owed* are the guests that should be running.
+    *volumes* are the IDs of the local volumes that stay behind; None if a replication job keeps track of them.
     """
-    arguments = ("failover", home, event, json.dumps(sorted(moved)), json.dumps(sorted(owed)))
-    done = partial(_are_recorded, node=node, vmids=moved, event=event)
+
+    vmid: int
+    target: str
+    is_started: bool
+    volumes: tuple[str, ...] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class NodeFailure:
+    """What the command *by* records when it acts on the failure of a node.
+
+    Attributes:
+        node, at: the node's name in the cluster, and when it left the membership.
+        event: identifies the command's run.
+        owed: the guests that should be running, including those that stay behind.
+    """
+
+    node: str
+    at: int
+    by: str
+    event: str
+    owed: tuple[int, ...]
+    moves: tuple[Move, ...] = ()
+
+
+def record_failure_step(node: str, failure: NodeFailure, *, id: str = "record") -> ActionStep:
+    """Return the step that records a *failure* through the quorate *node*, before any guest is moved."""
+    vmids = sorted({*failure.owed, *(move.vmid for move in failure.moves)})
+    title = f"record the intended state of {format_vmids(vmids)}"
+    done = partial(_is_failure_recorded, node=node, failure=failure)
     # A start or a failback may settle the record before the run is resumed.
-    return _step("record", "record the failover", node, arguments, done, OnResume.TRUST_JOURNAL)
+    return _step(id, title, node, ("failure", json.dumps(asdict(failure))), done, OnResume.TRUST_JOURNAL)
 
 
-def record_restore_step(
-    node: str, vmid: int, *, home: str, volumes: Sequence[str], keep_start: bool, event: str
-) -> ActionStep:
-    """Return the step that records through the quorate *node* that a restored guest has left *volumes* on *home*.
-
-    With *keep_start*, a start that is recorded for the guest remains owed.
-    """
-    arguments = ("restore", home, event, str(vmid), json.dumps(keep_start), *volumes)
-    done = partial(_is_restore_recorded, node=node, vmid=vmid, home=home, event="" if keep_start else event)
-    title = f"record that guest {vmid} came from {home}"
-    return _step(f"record/{vmid}", title, node, arguments, done, OnResume.TRUST_JOURNAL)
+def forget_volumes_step(node: str, vmid: int) -> ActionStep:
+    """Return the step that removes the guest's salvaged volumes on *node*, which is not its home, from the record."""
+    done = partial(_are_volumes_forgotten, node=node, vmid=vmid)
+    title = f"record that the old disks of guest {vmid} on {node} are saved"
+    return _step(f"forget/{vmid}", title, node, ("salvaged", str(vmid)), done)
 
 
 def forget_failover_step(node: str, vmids: Sequence[int], *, id: str) -> ActionStep:
@@ -104,15 +128,26 @@ def _are_recorded(cluster: Cluster, *, node: str, vmids: Sequence[int], event: s
     return unmet(f"no start is recorded for {format_vmids(pending)}") if pending else MET
 
 
-def _is_restore_recorded(cluster: Cluster, *, node: str, vmid: int, home: str, event: str) -> Verdict:
-    starts = cluster.node(node).owed_starts.value
-    entry = starts.get(vmid)
-    is_recorded = entry is not None and entry.is_restored and entry.home == home and event in ("", entry.event)
-    return MET if is_recorded else unmet(f"the former node of guest {vmid} is not recorded")
+def _is_failure_recorded(cluster: Cluster, *, node: str, failure: NodeFailure) -> Verdict:
+    entries = cluster.node(node).owed_starts.value
+    recorded = {
+        vmid for vmid, entry in entries.items() if (entry.failed_node, entry.failed_at) == (failure.node, failure.at)
+    }
+    if pending := sorted(set(failure.owed) - recorded):
+        return unmet(f"the failure is not recorded for {format_vmids(pending)}")
+    return _are_recorded(cluster, node=node, vmids=[move.vmid for move in failure.moves], event=failure.event)
+
+
+def _are_volumes_forgotten(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
+    member = cluster.node(node)
+    entry = member.owed_starts.value.get(vmid)
+    is_recorded = entry is not None and member.pve_name in entry.volumes_elsewhere
+    return unmet(f"the old disks of guest {vmid} are still recorded") if is_recorded else MET
 
 
 def _are_forgotten(cluster: Cluster, *, node: str, vmids: Sequence[int], with_failback: bool = False) -> Verdict:
     starts = cluster.node(node).owed_starts.value
-    pending = [vmid for vmid in vmids if vmid in starts and (with_failback or starts[vmid].is_start)]
+    entries = (starts[vmid] for vmid in vmids if vmid in starts)
+    pending = [entry.vmid for entry in entries if entry.is_start or (with_failback and entry.home != entry.target)]
     what = "a failover" if with_failback else "a start"
     return unmet(f"{what} is still recorded for {format_vmids(pending)}") if pending else MET

@@ -1,44 +1,44 @@
 """How far the rescue of each guest of a failed node has come, and which command comes next.
 
-Everything is derived from the cluster, so it also holds after HA's recovery, after a manual ``mv``, and on another
-workstation. A replicated guest is recognized by its job, which has not succeeded since the guest moved. Any other
-guest is known from the record that ``guest.failover`` and ``guest.restore`` write (:mod:`.model.guests.owed`), from
-the black box while its node is down, or from the CRM's journal (:mod:`pvefleet.features.guests.ha_recoveries`).
+A guest has left a node only if something shows that: the record of the intended state (:mod:`.model.guests.owed`), the
+black box while the node is down, the CRM's journal (:mod:`.guests.ha_recoveries`), or disks there that the guest has
+written to. All are in the cluster, so the stage is the same on every workstation.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any
 
-from parsers.replication_cfg import ReplicationJob
 from pvefleet.core.advice import Fix, pvefleet_step, remark, run_next
 from pvefleet.core.findings.rescue import failback_command, failover_command, salvage_command
 from pvefleet.core.formatting import selector_for
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.guests.unsynced_replicas import unsynced_replicas
+from pvefleet.facts.pve.ha import HA_RECOVERIES
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.guests import ha_recoveries
 from pvefleet.features.guests.replicas.lost_disks import guests_without_disks
-from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies import old_volumes
+from pvefleet.model.copies.copy import CopyKind
+from pvefleet.model.copies.listing import spare_copies
 from pvefleet.model.guests import owed
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.nodes.black_box import last_seen_guests
 from pvefleet.model.replicas import unsalvaged
-from pvefleet.model.replicas.jobs import ReplicationView, effective_target, template_vmids
-from pvefleet.model.replicas.unreplicated import disable_command, displaced_guests
+from pvefleet.model.replicas.jobs import ReplicationView, template_vmids
+from pvefleet.model.replicas.unreplicated import disable_command
 
 if TYPE_CHECKING:
     from pvefleet.engine.outcome import Outcome
 
-READS = owed.READS | unsalvaged.READS | {LOCAL_VOLUMES, BLACK_BOX}
+READS = owed.READS | unsalvaged.READS | {LOCAL_VOLUMES, BLACK_BOX, HA_RECOVERIES}
 """With fewer sections, fewer rescues are recognized, and unreplicated data is assumed wherever it is possible."""
 
 
@@ -70,6 +70,7 @@ class RescuedGuest:
         enabled_job: the job that would overwrite the guest's old data when *home* returns; empty if there is none.
         is_optional: HA has recovered the guest on shared storage, and the cluster is healthy without a failback.
         is_home_down: *home* is not a member yet.
+        fails_back: False if the guest came to *home* only because of an earlier failure.
     """
 
     vmid: int
@@ -80,6 +81,7 @@ class RescuedGuest:
     enabled_job: str = ""
     is_optional: bool = False
     is_home_down: bool = True
+    fails_back: bool = True
 
     @property
     def is_endangered(self) -> bool:
@@ -94,23 +96,39 @@ def rescued_guests(cluster: Cluster) -> Mapping[int, RescuedGuest]:
     if not cluster.quorate_nodes:
         return {}
     view, recorded = cluster.replication, owed.owed_failbacks(cluster)
-    homes = {**dict(_homes_by_job(cluster, view)), **dict(_homes_by_black_box(cluster, view)), **recorded}
-    optional = {vmid: home for vmid, home in ha_recoveries.recovered_guests(cluster) if vmid not in homes}
-    if homes := homes | optional:
+    recovered = dict(ha_recoveries.recovered_guests(cluster))
+    homes = {**dict(_homes_by_disks(cluster)), **recovered, **dict(_homes_by_black_box(cluster, view)), **recorded}
+    if homes:
         # These guests need a restore or a recovery from a replica, and have findings of their own.
         excluded = {*owed.held_guests(cluster).or_else(()), *guests_without_disks(cluster)}
         homes = {vmid: home for vmid, home in homes.items() if vmid not in excluded}
     found = {}
     for vmid, home in homes.items():
         stage = _stage_after_move(cluster, vmid, home, is_recorded=vmid in recorded)
-        job = unsalvaged.job_to(view, vmid, home)
+        job, is_home_down = unsalvaged.job_to(view, vmid, home), not cluster.is_quorate_member(home)
         enabled_job = job.id if job and not job.disabled else ""
-        is_home_down = not cluster.is_quorate_member(home)
+        is_optional = vmid in recovered and vmid not in recorded and not view.jobs_of(vmid)
         found[vmid] = RescuedGuest(
-            vmid, home, view.node_of(vmid), stage, vmid in recorded, enabled_job, vmid in optional, is_home_down
+            vmid, home, view.node_of(vmid), stage, vmid in recorded, enabled_job, is_optional, is_home_down
         )
     found |= {guest.vmid: guest for guest in _guests_on_dead_nodes(cluster, view)}
     return dict(sorted(found.items()))
+
+
+@cached_per_facts
+def _left_after_second_failure(cluster: Cluster) -> tuple[RescuedGuest, ...]:
+    """Return each guest with each failed node, other than its home, that is still down or has its old disks."""
+    cluster, found = with_advice_facts(cluster), []
+    for vmid, node in owed.departures(cluster) if cluster.quorate_nodes else ():
+        entry, name = owed.recorded_entry(cluster, vmid), cluster.names.in_cluster(node)
+        owner = cluster.reported_owner(vmid)
+        if entry is None or name == entry.home or not cluster.is_quorate_member(owner):
+            continue
+        if cluster.is_quorate_member(node) and _has_old_data(cluster, vmid, node):
+            found.append(RescuedGuest(vmid, node, owner, Stage.BACK, True, is_home_down=False, fails_back=False))
+        elif not cluster.is_quorate_member(node) and name == entry.failed_node:
+            found.append(RescuedGuest(vmid, node, owner, Stage.RUNNING, True, fails_back=False))
+    return tuple(found)
 
 
 def _dead_nodes(cluster: Cluster) -> list[str]:
@@ -134,73 +152,23 @@ def _homes_by_black_box(cluster: Cluster, view: ReplicationView) -> Iterator[tup
         yield from ((vmid, node) for vmid in last_seen_guests(cluster, node) if view.node_of(vmid) not in ("", node))
 
 
-def _homes_by_job(cluster: Cluster, view: ReplicationView) -> Iterator[tuple[int, str]]:
-    """Yield each guest that has arrived on its owner without a migration, with the node that it came from."""
-    targets = {effective_target(view, job) for job in view.jobs if not _has_succeeded(view, job)}
-    for node in (node.name for node in cluster.nodes if node.name in targets):
-        for guest in displaced_guests(cluster, node):
-            job = view.jobs_by_id[guest.job.id]
-            # An owner outside the cluster may have lost the state of its jobs in a reinstallation.
-            is_known = guest.confirmed and cluster.is_quorate_member(guest.owner)
-            if is_known and not guest.new_job and _has_come_from(cluster, job, node):
-                yield job.guest, node
+def _homes_by_disks(cluster: Cluster) -> Iterator[tuple[int, str]]:
+    """Yield each guest with a member that has disks on which it has run, unless the record explains them."""
+    for vmid, node in _unsalvaged(cluster) if _were_volumes_read(cluster) else ():
+        copies = () if (vmid, node) in owed.departures(cluster) else spare_copies(cluster, vmid)
+        if any((copy.node, copy.kind) == (node, CopyKind.FORMER_OWNER) for copy in copies):
+            yield vmid, node
 
 
-def _has_succeeded(view: ReplicationView, job: ReplicationJob) -> bool:
-    """Check that the job has replicated the guest from its present owner."""
-    owner = view.owners.get(view.node_of(job.guest))
-    state = owner.states.get((job.guest, job.target)) if owner and owner.states else None
-    return bool(state and state.last_sync) and job.target == effective_target(view, job)
-
-
-def _has_come_from(cluster: Cluster, job: ReplicationJob, node: str) -> bool:
-    """Check that the guest was on *node*, to which its *job* has not succeeded yet.
-
-    The job may instead have lost its state, or lead to a third node that has only ever had a replica.
-    """
-    view = cluster.replication
-    others = [other for other in view.jobs_of(job.guest) if other is not job]
-    if job.source == node:
-        return True
-    if not all(_has_succeeded(view, other) for other in others):
-        return False
-    if not cluster.is_quorate_member(node):
-        return True
-    volumes = _volumes_on(cluster, node).get(job.guest, {})
-    if others and not _has_booted_since(cluster, node, [name for names in volumes.values() for name in names]):
-        return False
-    is_salvaged = any(name.startswith("salvage-") for name in volumes)
-    return job.disabled or is_salvaged or (_were_volumes_read(cluster) and (job.guest, node) in _unsalvaged(cluster))
-
-
-@cached_per_facts
-def _volumes_on(cluster: Cluster, node: str) -> Mapping[int, Mapping[str, frozenset[str]]]:
-    """Return the replication snapshots on *node* by VMID and volume name, including those of salvaged volumes."""
-    member, found = cluster.replication.owners.get(node), dict[int, dict[str, frozenset[str]]]()
-    for dataset, snapshots in ((member.replication_snapshots if member else None) or {}).items():
-        name = dataset.rpartition("/")[2]
-        vmid = name.partition("-disk-")[0].rpartition("-")[2]
-        if vmid.isdecimal():
-            found.setdefault(int(vmid), {})[name] = snapshots
-    return found
-
-
-def _has_booted_since(cluster: Cluster, node: str, snapshots: Collection[str]) -> bool:
-    machine, newest = (
-        cluster.node(node).machine.or_none,
-        max((replication_time_of(name) or 0 for name in snapshots), default=0),
-    )
-    return machine is not None and 0 < newest < machine.clock - machine.uptime
+def _has_old_data(cluster: Cluster, vmid: int, node: str) -> bool:
+    return (vmid, node) in _unsalvaged(cluster) or old_volumes.old_volumes(cluster, vmid, node).needs_salvage
 
 
 def _stage_after_move(cluster: Cluster, vmid: int, home: str, *, is_recorded: bool) -> Stage:
     if vmid in owed.owed_starts(cluster).or_else(()):
         return Stage.MOVED
     if cluster.is_quorate_member(home):
-        has_old_data = (vmid, home) in _unsalvaged(cluster) or old_volumes.old_volumes(
-            cluster, vmid, home
-        ).needs_salvage
-        return Stage.BACK if has_old_data else Stage.SAVED
+        return Stage.BACK if _has_old_data(cluster, vmid, home) else Stage.SAVED
     # Without a record, a start cannot be discarded. It is therefore advised only until the node is back.
     guest = cluster.guests_by_vmid.get(vmid)
     if is_recorded or guest is None or guest.state is not GuestState.STOPPED:
@@ -262,7 +230,7 @@ def start_command(vmids: Collection[int]) -> TaskCall:
 
 def moved_guests(cluster: Cluster, home: str = "") -> list[RescuedGuest]:
     """Return the rescued guests that have left the node *home*, or any failed node."""
-    guests = rescued_guests(cluster).values()
+    guests = (*rescued_guests(cluster).values(), *_left_after_second_failure(cluster))
     return [guest for guest in guests if guest.node != guest.home and home in ("", guest.home)]
 
 
@@ -279,25 +247,15 @@ def rescue_advice(cluster: Cluster, home: str = "") -> Fix:
     for node in sorted({guest.home for guest in guests if not cluster.is_quorate_member(guest.home)}):
         vmids = [guest.vmid for guest in guests if guest.home == node]
         condition = f"when {node} is back"
+        text = "fail back the guests"
         if any(cluster.replication.jobs_of(vmid) or owed.left_volumes(cluster, vmid, node) for vmid in vmids):
             later.append(pvefleet_step("save its unreplicated data", salvage_command(node), condition=condition))
-            later.append(pvefleet_step("then fail back the guests", failback_command(node)))
-        else:
-            later.append(pvefleet_step("fail back the guests", failback_command(node), condition=condition))
+            text, condition = f"then {text}", ""
+        if any(guest.fails_back for guest in guests if guest.home == node):
+            later.append(pvefleet_step(text, failback_command(node), condition=condition))
     return *later, *run_next(next_command(guests))
 
 
 def advice_after_run(outcome: Outcome[Any], home: str = "") -> Fix:
     """Return :func:`rescue_advice` from a new poll; no steps if the run is only shown from its journal."""
     return rescue_advice(outcome.observe(READS), home) if outcome.observe else ()
-
-
-def owed_a_start(cluster: Cluster, node: str, vmids: Iterable[int]) -> tuple[int, ...] | None:
-    """Return the guests of the failed *node* that were running, or may have been.
-
-    Return None if the record of owed starts is unreadable, so that a failover does not wait for it.
-    """
-    if not owed.recorded_starts(cluster).is_read:
-        return None
-    guests, held = cluster.guests_by_vmid, owed.held_guests(cluster).or_else({})
-    return tuple(vmid for vmid in vmids if vmid not in held and _may_have_been_running(cluster, guests[vmid], node))

@@ -18,7 +18,7 @@ from pvefleet.core.findings.rescue import (
 )
 from pvefleet.core.formatting import listed
 from pvefleet.facts.advice_needs import RECENT_BOOT_SECONDS
-from pvefleet.features.guests.rescue import RescuedGuest, Stage, moved_guests, rescued_guests, start_command
+from pvefleet.features.guests.rescue import RescuedGuest, Stage, moved_guests, start_command
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.old_volumes import old_volumes
@@ -52,7 +52,7 @@ def _by_returned_node(cluster: Cluster) -> Mapping[str, Sequence[RescuedGuest]]:
 
 def _way_back(guests: Sequence[RescuedGuest]) -> Fix:
     if any(guest.stage is Stage.BACK for guest in guests):
-        return SALVAGE, FAIL_BACK
+        return (SALVAGE, FAIL_BACK) if any(guest.fails_back for guest in guests) else (SALVAGE,)
     return (FAIL_BACK, DISCARD_FAILBACK) if any(guest.by_failover for guest in guests) else (FAIL_BACK,)
 
 
@@ -68,8 +68,7 @@ def advice_for_jobs(cluster: Cluster) -> Mapping[str, Fix]:
 
 def with_way_back(cluster: Cluster, finding: Finding, *, vmid: int, node: str) -> Finding:
     """Return the finding about the guest's unreplicated data on *node*, with the salvage of all rescued guests."""
-    guest = rescued_guests(cluster).get(vmid)
-    is_rescued = guest is not None and (guest.home, guest.stage) == (node, Stage.BACK)
+    is_rescued = any((guest.vmid, guest.stage) == (vmid, Stage.BACK) for guest in moved_guests(cluster, node))
     if is_rescued and [step.task for step in finding.advice] == ["guest.salvage"]:
         return finding.with_advice(replace(step, command=salvage_command(node)) for step in finding.advice)
     return finding

@@ -47,7 +47,6 @@ from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, Storag
 from pvefleet.features.guests.placement.target_node import TargetNode, target_node
 from pvefleet.features.guests.placement.volume_fit import cloud_init_images, misplaced_disks
 from pvefleet.features.guests.replicas.jobs import quorate_view
-from pvefleet.features.guests.replicas.state import replica_of
 from pvefleet.features.guests.sources.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.features.guests.steps import guest_lanes
 from pvefleet.features.guests.steps.copy_estimate import estimate_copy
@@ -56,6 +55,8 @@ from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.replication import run_checks
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.copy import best_copy
+from pvefleet.model.copies.listing import spare_copies
 from pvefleet.model.copies.old_volumes import old_volumes
 from pvefleet.model.guests import owed
 from pvefleet.model.guests.guest import Guest, GuestState
@@ -443,13 +444,11 @@ def _recovery_obstacles(
     wanted, unavailable = _needs(planned, guest), _unavailable(planned, guest, guest.node)
     cause = unavailable.explanation if unavailable else f"{guest.node} is missing volume {', '.join(missing)}"
     if planned.mode is not MigrationMode.SWITCHOVER:
-        now = planned.view.clock if planned.view else 0.0
-        pools = planned.pools.items()
-        copies = ((replica_of(wanted, pool, now=now).synced_at or 0, name) for name, pool in pools if pool)
-        moment, node = max(copies, default=(0, ""))
+        best = best_copy(copy for copy in spare_copies(planned.facts, guest.vmid) if copy.node != guest.node)
+        node = best.node if best else ""
         run = f"start the guest from its replica: {PROGRAM} guest.switchover --guests {guest.vmid} --to {node}"
         condition = "if the pool is permanently lost, " if unavailable else ""
-        yield f"{cause}; {condition + run if moment else 'no replica was found'}"
+        yield f"{cause}; {condition + run if best else 'no replica was found'}"
     if why_left_to_ha(guest, planned.ha)[0]:
         yield (
             "the guest is an HA resource; remove it from HA first and add it again afterwards: ha-manager remove "

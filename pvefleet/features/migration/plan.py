@@ -94,7 +94,7 @@ def migration_plan(
     nodes = [destination(cluster, name, mode, accepted=accepted, storage_map=storage_map) for name in names]
     if is_failback and selector == ALL_GUESTS:
         disabled = (vmid for vmid, job in nodes[0].jobs.items() if job.disabled)
-        chosen &= {*disabled, *(guest.vmid for guest in moved_guests(cluster, to))}
+        chosen &= {*disabled, *(guest.vmid for guest in moved_guests(cluster, to) if guest.fails_back)}
     migrations: list[Migration] = []
     ha_targets: dict[str, str] = {}
     staying: list[NotMoved] = []

@@ -7,13 +7,14 @@ from datetime import UTC, datetime, tzinfo
 from parsers.replication_cfg import ReplicationJob
 from parsers.replication_state import ReplicationState
 from pvefleet.features.guests.needs import needs_from_config
-from pvefleet.features.guests.replicas.state import is_of_earlier_guest, latest_common_snapshot
 from pvefleet.features.replication.log_lines import diagnostic_lines, failure_reason
 from pvefleet.features.replication.report import JobRow, JobState, NextRun
 from pvefleet.features.replication.schedule import MAX_TIMESTAMP, Schedule
 from pvefleet.features.replication.schedule_description import describe_schedule
 from pvefleet.features.replication.schedule_parser import ScheduleError, parse
+from pvefleet.model.copies.zfs import is_of_earlier_guest
 from pvefleet.model.replicas.jobs import Owner, ReplicationView, schedule_of
+from pvefleet.model.replicas.volumes import latest_common_snapshot
 
 MAX_GRACE_SECONDS = 12 * 3600.0
 """Upper limit of the one-period grace time before a job is late. A node runs its jobs one at a time, so they queue."""

@@ -62,6 +62,7 @@ from pvefleet.features.runbooks.drill_providers import StorageLoss, drill_with_p
 from pvefleet.features.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, RestoreTest
 from pvefleet.features.runbooks.ha_predictions import predict_ha_guests
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.copy import best_copy
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
@@ -306,7 +307,7 @@ def _unmoved_guest_row(
     if prediction is not None and prediction.fate is OutcomeKind.RECOVERED and prediction.target:
         replica = target_node(cluster, prediction.target).replica(guest_needs, now=now)
         if not (guest_needs.node_bound or replica.problem or not_moved.risks):
-            moment = replica.synced_at
+            moment = replica.time
             # The report on a saved configuration says once that the hardware of the nodes is unknown.
             is_start_known = cluster.is_config_only or not prediction.unknown
             row = replace(row, start=prediction.runs if is_start_known else None)
@@ -321,8 +322,8 @@ def _unmoved_guest_row(
         obstacles = [not_moved.why]
     obstacles += not_moved.further_reasons
     replicas = [(other.replica(guest_needs, now=now), other.name) for other in others if guest_needs.disks]
-    complete = [(copy.synced_at, name) for copy, name in replicas if not copy.problem]
-    if guest_needs.node_bound or (guest_needs.disks and not complete):
+    best = best_copy(replace(copy, node=name) for copy, name in replicas)
+    if guest_needs.node_bound or (guest_needs.disks and not best):
         # A node that was not read may have a replica.
         is_unread = any(node.has_unknown_replicas for node in cluster.nodes if node.name != row.node)
         pools_unknown = is_unread and not (guest_needs.node_bound or cluster.is_config_only)
@@ -330,7 +331,7 @@ def _unmoved_guest_row(
             "some ZFS pools could not be read" if pools_unknown else "no other node has a replica",
         )
         return replace(row, way=DrillMethod.UNKNOWN if pools_unknown else DrillMethod.NONE, obstacles=reasons)
-    moment, target = max(complete, key=lambda found: (found[0] or 0, found[1]), default=(None, ""))
+    moment, target = (best.time, best.node) if best else (None, "")
     return replace(
         row,
         way=DrillMethod.HA if prediction else DrillMethod.FAILOVER,

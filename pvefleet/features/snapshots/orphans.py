@@ -19,7 +19,6 @@ from pvefleet.features.guests.replicas.snapshot_disks import (
     pools_by_node,
     zfs_datasets,
 )
-from pvefleet.features.guests.replicas.state import latest_common_snapshot
 from pvefleet.features.guests.selector import Selector
 from pvefleet.features.guests.storages import ram_state_volumes
 from pvefleet.features.guests.volume_snapshots import RAM_STATE_NAME
@@ -33,7 +32,7 @@ from pvefleet.features.snapshots.unread_storages import unread_storage_findings,
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.replicas.jobs import ReplicationView
-from pvefleet.model.replicas.volumes import dataset_of
+from pvefleet.model.replicas.volumes import dataset_of, latest_common_snapshot
 
 _VOLUME = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-[^/]*$")
 _JOB = re.compile(rf"{REPLICATION_PREFIX}([0-9]+-[0-9]+)_[0-9]+__")

@@ -95,6 +95,9 @@ def is_another_guest(before: GuestIdentity, now: GuestIdentity) -> bool:
         return False
     if before["type"] != now["type"]:
         return True
+    if len(before) == 1 or len(now) == 1:
+        # A restore that is in progress, or has died, has a configuration without any options.
+        return False
     names = ("uuid", "macs", "name") if now["type"] == "lxc" else ("uuid", "macs")
     return all(set(before.get(name, "").split()).isdisjoint(now.get(name, "").split()) for name in names)
 

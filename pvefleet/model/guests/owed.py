@@ -11,6 +11,7 @@ them in the status (:mod:`pvefleet.model.runs.last_shutdown`). That command reco
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
 from typing import TypeVar
 
 from pvefleet.facts.agent.boot_records import TASK_HISTORY, TaskHistory
@@ -35,6 +36,8 @@ WITHOUT_CONFIG = "no-configuration"
 
 _START_TASKS = ("qmstart", "vzstart")
 _STOP_TASKS = ("qmstop", "qmshutdown", "vzstop", "vzshutdown")
+_NOTICE = 300
+"""The seconds by which a recorded failure may be later than the next boot of its node."""
 _T = TypeVar("_T")
 
 
@@ -95,33 +98,65 @@ def owed_starts(cluster: Cluster) -> Seen[Mapping[int, OwedStart]]:
 @cached_per_facts
 def owed_failbacks(cluster: Cluster) -> Mapping[int, str]:
     """Return the former node of each guest that a failover or a restore has moved. A migration ends the failback."""
-    entries = _record(cluster, lambda node: node.owed_starts).or_else({}).values()
-    moved = [entry for entry in entries if entry.home != entry.target]
-    if not moved:
-        return {}
-    names = cluster.names.inventory_names
-    guests = with_advice_facts(cluster).guests_by_vmid
     found = {}
-    for entry in moved:
-        is_on_target = entry.vmid in guests and guests[entry.vmid].node == names.get(entry.target)
-        has_migrated = _has_migrated(cluster, entry.vmid, since=entry.since)
-        if entry.home in names and is_on_target and not (has_migrated or _is_gone(cluster, entry)):
-            found[entry.vmid] = names[entry.home]
+    for entry in _entries(cluster).values():
+        home = cluster.names.inventory_names.get(entry.home)
+        if home and _is_away(cluster, entry) and not _is_gone(cluster, entry):
+            found[entry.vmid] = home
     return found
+
+
+def _is_away(cluster: Cluster, entry: OwedStart) -> bool:
+    owner = cluster.names.in_cluster(with_advice_facts(cluster).reported_owner(entry.vmid))
+    return entry.is_away(owner) and not _has_migrated(cluster, entry.vmid, since=entry.since)
+
+
+def _entries(cluster: Cluster) -> Mapping[int, OwedStart]:
+    return _record(cluster, lambda node: node.owed_starts).or_else({})
+
+
+@dataclass(frozen=True, slots=True)
+class Departure:
+    """What the record says about a failed node that a guest has left.
+
+    Attributes:
+        at: the time of the failure; 0 if it is unknown.
+        volumes: the IDs of the guest's local volumes there, unless a replication job keeps track of them.
+    """
+
+    at: int
+    volumes: tuple[str, ...]
+
+
+@cached_per_facts
+def departures(cluster: Cluster) -> Mapping[tuple[int, str], Departure]:
+    """Return the failed nodes that each guest has left in its rescue, by VMID and node, even after a migration."""
+    found = {}
+    for entry in _entries(cluster).values():
+        legacy = {entry.home: 0} if entry.is_restored or entry.home != entry.target else {}
+        for node, time in (legacy | dict(entry.left_at)).items():
+            name = cluster.names.inventory_names.get(node)
+            if name and name != with_advice_facts(cluster).reported_owner(entry.vmid) and not _is_gone(cluster, entry):
+                found[entry.vmid, name] = Departure(time, entry.volumes_on(node))
+    return found
+
+
+def recorded_entry(cluster: Cluster, vmid: int) -> OwedStart | None:
+    """Return the guest's entry, unless it is that of an earlier guest with the VMID."""
+    entry = _entries(cluster).get(vmid)
+    return None if entry is None or _is_gone(cluster, entry) else entry
 
 
 def was_restored_from(cluster: Cluster, vmid: int, node: str) -> bool:
     """Check that the guest was restored elsewhere while its *node* was down, even if it has migrated since."""
-    entry = _record(cluster, lambda node: node.owed_starts).or_else({}).get(vmid)
-    if entry is None or not entry.is_restored:
-        return False
-    return cluster.names.cluster_names.get(node) == entry.home and not _is_gone(cluster, entry)
+    entry = recorded_entry(cluster, vmid)
+    return entry is not None and entry.is_restored and cluster.names.cluster_names.get(node) == entry.home
 
 
 def left_volumes(cluster: Cluster, vmid: int, node: str) -> tuple[str, ...]:
-    """Return the IDs of the local volumes that such a guest had on *node*."""
-    record = _record(cluster, lambda member: member.owed_starts)
-    return record.value[vmid].volumes if was_restored_from(cluster, vmid, node) else ()
+    """Return the IDs of the local volumes that a guest without a replication job has left on *node*."""
+    departure = departures(cluster).get((vmid, node))
+    return departure.volumes if departure else ()
 
 
 def may_have_migrated(cluster: Cluster, vmid: int, node: str, *, since: float) -> bool:
@@ -188,28 +223,48 @@ def _is_past(cluster: Cluster, start: OwedStart) -> bool:
 
     A failover records the start before it makes it. Only a failback removes that record, and a migration does not.
     """
-    guest = with_advice_facts(cluster).guests_by_vmid.get(start.vmid) if start.by == "guest.failover" else None
-    if guest is None or cluster.names.cluster_names.get(guest.node) == start.target:
+    is_of_rescue = start.by == "guest.failover" or start.failed_node
+    guest = with_advice_facts(cluster).guests_by_vmid.get(start.vmid) if is_of_rescue else None
+    if guest is None or cluster.names.in_cluster(guest.node) in (start.target, start.failed_node):
         return False
     return any(history.complete_since > start.since for _, _, history in _task_histories(cluster))
 
 
 def _has_run(cluster: Cluster, start: OwedStart) -> bool:
     guest = with_advice_facts(cluster).guests_by_vmid.get(start.vmid)
-    is_running = guest is not None and guest.state is GuestState.RUNNING
-    return is_running or _last_known_runs(cluster).get(str(start.vmid), 0) >= start.since
+    if guest is not None and guest.state is GuestState.RUNNING:
+        return True
+    tasks = _power_tasks(cluster).get(str(start.vmid), ())
+    if not start.failed_node:
+        # A stop before the boot may be part of the shutdown for which the start is owed.
+        return any(task.at >= start.since and (task.is_start or task.is_this_boot) for task in tasks)
+    if last := max((task for task in tasks if task.at >= start.since), default=None):
+        # If the node that took the guest over has crashed too, the guest is owed its start again.
+        return last.is_this_boot or not last.is_start or not _is_away(cluster, start)
+    # A node that was only isolated has kept its guests.
+    machine = cluster.machines.get(guest.node) if guest else None
+    is_on_failed_node = guest is not None and cluster.names.in_cluster(guest.node) == start.failed_node
+    return is_on_failed_node and machine is not None and machine.clock - machine.uptime < start.failed_at - _NOTICE
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class _PowerTask:
+    at: int
+    is_start: bool
+    is_this_boot: bool
 
 
 @cached_per_facts
-def _last_known_runs(cluster: Cluster) -> Mapping[str, int]:
-    """Return when each guest was last started or stopped. A stop before the boot may be part of a node's shutdown."""
-    times: dict[str, int] = {}
+def _power_tasks(cluster: Cluster) -> Mapping[str, list[_PowerTask]]:
+    """Return the successful starts and stops of each guest."""
+    found: dict[str, list[_PowerTask]] = {}
     for _, machine, history in _task_histories(cluster):
         for task in history.tasks:
-            is_stop = task.upid.type in _STOP_TASKS and task.upid.starttime > machine.clock - machine.uptime
-            if task.succeeded and (is_stop or task.upid.type in _START_TASKS):
-                times[task.upid.id] = max(times.get(task.upid.id, 0), task.upid.starttime)
-    return times
+            if task.succeeded and task.upid.type in (*_START_TASKS, *_STOP_TASKS):
+                time, is_start = task.upid.starttime, task.upid.type in _START_TASKS
+                power_task = _PowerTask(time, is_start, time > machine.clock - machine.uptime)
+                found.setdefault(task.upid.id, []).append(power_task)
+    return found
 
 
 def _task_histories(cluster: Cluster) -> Iterator[tuple[str, Machine, TaskHistory]]:

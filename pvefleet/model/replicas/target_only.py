@@ -26,6 +26,7 @@ from pvefleet.model.replicas.unavailable_pools import UnavailablePool, unavailab
 from pvefleet.model.replicas.volumes import dataset_of, replicated_volumes
 
 _GUEST_DISK = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-(?!state-|cloudinit$)[^/]*$")
+_SET_ASIDE = re.compile(r"/(?:salvage|old)-[0-9.]+-(?:vm|base|subvol|basevol)-([0-9]+)-[^/]*$")
 _INTERNAL = "__replicate_"
 
 
@@ -75,7 +76,7 @@ class Pool:
         version: that of the node's ``libpve-storage-perl``; empty if it is unknown.
         states: the state of each imported pool; None if that was not read.
         guest_disks: the datasets that are named like a guest's disk, by VMID.
-        thick_salvaged: the salvaged volumes that still reserve space.
+        set_aside: the disks that a salvage or a restore has renamed, by VMID.
     """
 
     datasets: Mapping[str, Dataset]
@@ -85,7 +86,7 @@ class Pool:
     states: Mapping[str, str] | None = None
     scans: Callable[[], Mapping[str, FileScan]] = field(default=dict, compare=False)
     guest_disks: Mapping[int, list[str]] = field(default_factory=dict)
-    thick_salvaged: tuple[str, ...] = ()
+    set_aside: Mapping[int, list[str]] = field(default_factory=dict)
 
     def unavailable(self, volumes: Iterable[str]) -> UnavailablePool | None:
         """Return why it is unknown whether one of these datasets exists, or None if that is known for all."""
@@ -124,9 +125,12 @@ def read_pool(member: NodeFacts, seen: ZfsFacts) -> Pool | None:
     for snapshot in seen.snapshots.value:
         snapshots.setdefault(snapshot.dataset, []).append(snapshot)
     guest_disks: dict[int, list[str]] = {}
+    set_aside: dict[int, list[str]] = {}
     for dataset in seen.datasets.value:
         if match := _GUEST_DISK.search(dataset.name):
             guest_disks.setdefault(int(match[1]), []).append(dataset.name)
+        elif match := _SET_ASIDE.search(dataset.name):
+            set_aside.setdefault(int(match[1]), []).append(dataset.name)
     return Pool(
         {dataset.name: dataset for dataset in seen.datasets.value},
         {name: tuple(found) for name, found in snapshots.items()},
@@ -135,7 +139,7 @@ def read_pool(member: NodeFacts, seen: ZfsFacts) -> Pool | None:
         seen.pool_states,
         lambda: member.get(REPLICA_FILES) or {},
         guest_disks,
-        tuple(dataset.name for dataset in seen.datasets.value if dataset.reservation and "/salvage-" in dataset.name),
+        set_aside,
     )
 
 
@@ -198,7 +202,7 @@ def target_only_data_in_pools(
         return None
     usable = {snapshot.name for snapshot in conf.snapshots}
     tried, entry = _last_try(view, job, source[0], target[0]), view.jobs_by_id.get(job)
-    may_have_run = entry is None or _may_have_run_on(view, entry, target[0])
+    may_have_run = entry is None or may_have_run_on(view, entry, target[0])
     found = tuple(_compare_volumes(volumes, source[1], target[1], usable, tried, may_have_run))
     if may_have_run:
         # The ID of a job that does not exist yet, or any more, says nothing about the snapshots on the target.
@@ -218,7 +222,7 @@ def pending_deletions(volumes: Iterable[str], source: Pool, target: Pool) -> Ite
                 yield f"{name}@{snapshot.name}"
 
 
-def _may_have_run_on(view: ReplicationView, job: ReplicationJob, target: str) -> bool:
+def may_have_run_on(view: ReplicationView, job: ReplicationJob, target: str) -> bool:
     """Return whether the guest may have left *target* without a final replication.
 
     A failover disables the job. HA leaves it enabled, but the job has then never succeeded on the guest's new node.

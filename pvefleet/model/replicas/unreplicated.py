@@ -49,7 +49,7 @@ class DisplacedGuest:
         job: the replication job that leads to the node.
         owner: the node that has the guest now, by its name in hosts.toml.
         confirmed: False if the owner's job state was not read and no other source shows that the guest has moved.
-        new_job: the owner has no replication snapshot of the guest, so it did not start the guest from a replica.
+        new_job: the owner has no snapshot of the job, so it did not start the guest from that job's replica.
         fails_back: HA would migrate the guest to the node. A migration uses the job even if the job is disabled.
         rebalances: HA's load balancer may migrate the guest to the node, regardless of its failback setting.
         running: the job is running. Disabling a job does not end its run, which keeps trying to reach the node.
@@ -91,7 +91,7 @@ def displaced_guests(facts: ClusterFacts, node: str) -> Iterator[DisplacedGuest]
     moves = {(move.vmid, move.cause is MoveCause.BALANCER) for move in _ha_moves(facts) if move.node == node}
     synced = {name: _synced_guests(other, target) for name, other in nodes.items()}
     syncing = {name: _syncing_guests(other, target) for name, other in nodes.items()}
-    replicated = {name: _guests_with_snapshots(other) for name, other in nodes.items()}
+    replicated = {name: _jobs_with_snapshots(other) for name, other in nodes.items()}
     for job in leading:
         owner = owners[job.guest]
         done, held = synced.get(owner), replicated.get(owner)
@@ -103,7 +103,7 @@ def displaced_guests(facts: ClusterFacts, node: str) -> Iterator[DisplacedGuest]
             job=job,
             owner=owner,
             confirmed=done is not None or was_there,
-            new_job=held is not None and job.guest not in held and not was_there,
+            new_job=held is not None and job.id not in held and not was_there,
             fails_back=(job.guest, False) in moves,
             rebalances=(job.guest, True) in moves,
             running=job.guest in syncing.get(owner, ()),
@@ -347,8 +347,8 @@ def _syncing_guests(node: NodeFacts, target: str) -> frozenset[int]:
     )
 
 
-def _guests_with_snapshots(node: NodeFacts) -> frozenset[int] | None:
+def _jobs_with_snapshots(node: NodeFacts) -> frozenset[str] | None:
     held = node[REPLICATION].held.or_none
     if held is None:
         return None
-    return frozenset(int(snapshot.name.removeprefix("__replicate_").partition("-")[0]) for snapshot in held)
+    return frozenset(snapshot.name.removeprefix("__replicate_").partition("_")[0] for snapshot in held)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
@@ -14,6 +14,7 @@ from pvefleet.core.storage.types import is_local, is_local_zfs
 _VOLUME_KEY = re.compile(r"(?:(?:ide|sata|scsi|virtio|mp|unused)[0-9]+|efidisk0|tpmstate0|rootfs)")
 _CLOUD_INIT = re.compile(r"vm-[0-9]+-cloudinit(?:\.[a-z0-9]+)?$")
 _OWNER = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-[^/]*$")
+REPLICATION_SNAPSHOT = re.compile(r"__replicate_(?P<job>[1-9][0-9]{2,8}-[0-9]{1,9})_(?P<time>[0-9]{1,12})__")
 _IMPLICIT = "local"
 """The storage that exists even if storage.cfg does not list it."""
 _PENDING = "the pending changes"
@@ -45,6 +46,18 @@ class Volume:
         """The snapshot that refers to the volume; empty if the configuration itself does."""
         place = self.key.partition(" of ")[2]
         return "" if place == _PENDING else place
+
+
+def replication_time_of(snapshot: str) -> int | None:
+    """Return the Unix time at which the replication run that made *snapshot* began; None for other snapshots."""
+    match = REPLICATION_SNAPSHOT.fullmatch(snapshot)
+    return int(match["time"]) if match else None
+
+
+def latest_common_snapshot(held: Sequence[frozenset[str] | set[str]]) -> tuple[int, str] | None:
+    """Return the time and name of the latest replication snapshot that is in every set, or None."""
+    common = held[0].intersection(*held[1:]) if held else ()
+    return max(((moment, name) for name in common if (moment := replication_time_of(name)) is not None), default=None)
 
 
 def replicated_volumes(vmid: int, conf: GuestConf, storages: Mapping[str, Storage]) -> tuple[Volume, ...]:

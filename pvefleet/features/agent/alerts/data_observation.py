@@ -16,12 +16,12 @@ from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.facts.guests.unsynced_replicas import unsynced_replicas
 from pvefleet.features.guests.replicas.lost_disks import disks_of
-from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target
 from pvefleet.model.replicas.target_only import target_only_data
 from pvefleet.model.replicas.unsalvaged import job_to, unsalvaged_findings
+from pvefleet.model.replicas.volumes import replication_time_of
 
 Place = tuple[int, str]
 """A VMID, and a node that has or may have volumes of that guest."""

@@ -12,7 +12,6 @@ from pvefleet.core.storage.naming import format_of
 from pvefleet.core.storage.types import Backend, backend_of, content_key, is_local_zfs, is_option_on, is_shared
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.features.guests.comparison.model import Doubt, GuestVolume
-from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.features.guests.sources.guest_volumes import GUEST_VOLUMES
 from pvefleet.features.guests.volume_users import disk_name
 from pvefleet.model.cached_per_facts import cached_per_facts
@@ -20,7 +19,7 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.replicas.target_only import read_pool
 from pvefleet.model.replicas.unavailable_pools import unavailable_pool
-from pvefleet.model.replicas.volumes import first_volume, is_volume
+from pvefleet.model.replicas.volumes import first_volume, is_volume, replication_time_of
 
 _DISK = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-(?!state-|fleece-|cloudinit$)[^@]+")
 _IMPLICIT = "local"

@@ -30,9 +30,10 @@ from pvefleet.features.guests.placement.volume_fit import (
     old_image_obstacles,
     volume_obstacles,
 )
-from pvefleet.features.guests.replicas.state import replica_of
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.copy import CopyKind
+from pvefleet.model.copies.zfs import copy_in_pool
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.guests.identity import guest_uid
 from pvefleet.model.nodes.releases import GUEST_IDENTITIES_SINCE, dotted, release_of
@@ -78,8 +79,10 @@ def can_recover(cluster: Cluster, guest: Guest, node: str, *, starts: bool = Tru
         reasons.append(Doubt(node, "replication.cfg", essential=True))
     elif wanted.disks and (job is None or job.remove_job):
         reasons.append(Obstacle(f"{node} has no replica of the guest's disks"))
-    elif target.pool and (replica := replica_of(wanted, target.pool, now=replication.clock)).of_earlier_guest:
+    elif target.pool and (replica := copy_in_pool(wanted, target.pool, now=replication.clock)).of_earlier_guest:
         reasons.append(Obstacle(f"on {node}, {replica.problem}"))
+    elif target.pool and replica.kind is CopyKind.SALVAGED:
+        reasons.append(Obstacle(f"{node} has only salvaged disks of the guest, until its next replication"))
     return Fit.of((*reasons, *can_start(wanted, target).reasons))
 
 

@@ -12,9 +12,11 @@ from pvefleet.facts.guests.room import DeviceMapping, HostResources
 from pvefleet.facts.storage.zfs import Dataset
 from pvefleet.features.guests.needs import Needs
 from pvefleet.features.guests.placement.fit import Fit, Need, Obstacle
-from pvefleet.features.guests.replicas.state import NO_REPLICA, Replica, replica_of
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.copy import NO_REPLICA, Copy
+from pvefleet.model.copies.zfs import copy_in_pool
+from pvefleet.model.guests.owed import Departure
 from pvefleet.model.nodes.thin_pools import PoolFault, stopped_storages
 from pvefleet.model.replicas.jobs import effective_target
 from pvefleet.model.replicas.target_only import Pool, pool_of
@@ -40,6 +42,7 @@ class TargetNode:
         space: the space that remains in each pool, in bytes.
         replication_disabled: the guests whose replication to the node is disabled. Its volumes of them may be newer
             than any replica.
+        departures: the guests that are recorded to have left a failed node, by VMID and node.
         allowed: guests may be placed on the node. Otherwise only its replicas are reported.
         replicas: the guests that have a replication job to the node.
         cluster_jobs: the IDs of the replication jobs to all nodes.
@@ -62,6 +65,7 @@ class TargetNode:
     space: dict[str, float] = field(default_factory=dict)
     guests: int = 0
     replication_disabled: frozenset[int] = frozenset()
+    departures: Mapping[tuple[int, str], Departure] = field(default_factory=dict)
     allowed: bool = True
     replicas: frozenset[int] = frozenset()
     cluster_jobs: frozenset[str] | None = None
@@ -79,15 +83,18 @@ class TargetNode:
             if "/" not in name:
                 self.space[name] = usable_space(top)
 
-    def replica(self, guest: Needs, *, now: float) -> Replica:
-        """Return the node's replica of the guest's local disks."""
+    def replica(self, guest: Needs, *, now: float) -> Copy:
+        """Return the node's best copy of the guest's local disks."""
         if not guest.disks:
-            return Replica()
+            return Copy()
         if self.is_config_only:
-            return Replica() if guest.vmid in self.replicas else NO_REPLICA
+            return Copy() if guest.vmid in self.replicas else NO_REPLICA
         if self.pool is None:
-            return Replica("the node's ZFS pools could not be read")
-        return replica_of(guest, self.pool, now=now, replication_disabled=guest.vmid in self.replication_disabled)
+            return Copy("the node's ZFS pools could not be read")
+        # An interrupted live migration leaves writes on the replica that are no state of the guest.
+        may_have_run = guest.vmid in self.replication_disabled and guest.lock != "migrate"
+        departure = self.departures.get((guest.vmid, self.name))
+        return copy_in_pool(guest, self.pool, now=now, may_have_run=may_have_run, departure=departure)
 
     def capacity_problem(self, guest: Needs, *, start: bool, source: Pool | None = None) -> str:
         """Return why the node lacks capacity for the guest; empty if it has enough or the capacity was not read.
@@ -158,8 +165,8 @@ def _unused_reservation(pool: Pool | None, volume: Dataset) -> int:
 
 def _reservation_advice(pool: Pool, pool_name: str) -> str:
     """Return how to free the space that a volume still reserves if it was salvaged manually or by an older release."""
-    for name in pool.thick_salvaged:
-        if name.startswith(f"{pool_name}/"):
+    for name in (name for names in pool.set_aside.values() for name in names):
+        if name.startswith(f"{pool_name}/") and "/salvage-" in name and pool.datasets[name].reservation:
             return f"; release the space that a salvaged disk reserves: zfs set refreservation=none {name}"
     return ""
 

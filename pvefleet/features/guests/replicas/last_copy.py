@@ -15,12 +15,12 @@ from pvefleet.core.findings.jobs import LAST_COPY_WOULD_BE_DELETED
 from pvefleet.core.formatting import span
 from pvefleet.features.guests.replicas.lost_disks import datasets_of_guest, disks_of
 from pvefleet.features.guests.replicas.snapshot_disks import REPLICATION_PREFIX, pools_by_node
-from pvefleet.features.guests.replicas.state import latest_common_snapshot
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target, has_no_zfs
 from pvefleet.model.replicas.target_only import Pool, unavailable_for_guest
 from pvefleet.model.replicas.unavailable_pools import POOL_IS_LOST, UnavailablePool
+from pvefleet.model.replicas.volumes import latest_common_snapshot
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 MAX_LAG_SECONDS = 86400

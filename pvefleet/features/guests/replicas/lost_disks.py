@@ -16,13 +16,12 @@ from pvefleet.core.advice import Fix, manual_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.replication import ONLY_REPLICAS_REMAIN
 from pvefleet.core.formatting import span
-from pvefleet.features.guests.replicas.state import latest_common_snapshot
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import ReplicationView
 from pvefleet.model.replicas.target_only import replicated_datasets
 from pvefleet.model.replicas.unavailable_pools import UnavailablePool, unavailable_pool
-from pvefleet.model.replicas.volumes import local_disks
+from pvefleet.model.replicas.volumes import latest_common_snapshot, local_disks
 
 _GUEST_DATASET = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-disk-[^/]*$")
 _TRANSITIONAL_LOCKS = frozenset({"create", "destroyed"})

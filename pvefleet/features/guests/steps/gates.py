@@ -52,7 +52,8 @@ def all_members_responded(cluster: Cluster, *, except_nodes: Collection[str]) ->
 OWNERS_DISAGREE = unmet("the quorate nodes do not all report the same guest ownership")
 
 
-def _unknown_owners(cluster: Cluster, node: str) -> Verdict:
+def unknown_owners(cluster: Cluster, node: str = "") -> Verdict:
+    """Return why the owners are not confirmed for a change on *node*: a list is unread, or the nodes disagree."""
     if any(member.name == node and lacks_pmxcfs(member) for member in cluster.responding_nodes):
         return unmet(f"/etc/pve on {node} could not be read")
     return unmet(why) if (why := why_owners_are_unconfirmed(cluster)) else OWNERS_DISAGREE
@@ -62,7 +63,7 @@ def still_owns(cluster: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
     """Check that *node* still owns all of these guests."""
     known = owners_for_change_on(cluster, node).or_none
     if known is None:
-        return _unknown_owners(cluster, node)
+        return unknown_owners(cluster, node)
     moved = [vmid for vmid in vmids if known.get(vmid) != node]
     return unmet(f"{node} no longer owns {format_vmids(moved)}") if moved else MET
 
@@ -71,7 +72,7 @@ def no_longer_owns(cluster: Cluster, *, node: str, vmids: Sequence[int]) -> Verd
     """Check that *node* no longer owns any of these guests, regardless of their new owner."""
     known = owners_for_change_on(cluster, node).or_none
     if known is None:
-        return _unknown_owners(cluster, node)
+        return unknown_owners(cluster, node)
     left = [vmid for vmid in vmids if known.get(vmid) == node]
     return unmet(f"{node} still owns {format_vmids(left)}") if left else MET
 
@@ -133,7 +134,7 @@ def has_quorum(cluster: Cluster, *, node: str) -> Verdict:
 def is_quorate_and_owners_agree(cluster: Cluster, *, node: str) -> Verdict:
     """Check that *node* is quorate and that all quorate nodes agree on which node owns each guest."""
     member = has_quorum(cluster, node=node)
-    return _unknown_owners(cluster, node) if member.met and not owners_for_change_on(cluster, node).is_read else member
+    return unknown_owners(cluster, node) if member.met and not owners_for_change_on(cluster, node).is_read else member
 
 
 def does_not_run(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
@@ -154,7 +155,7 @@ def arrived_on_target(cluster: Cluster, *, guest: TargetedGuest, runs: bool) -> 
     """Check that the target node owns the guest, that the guest is unlocked and, with *runs*, that it is running."""
     known = owners_for_change_on(cluster, guest.target).or_none
     if known is None:
-        return _unknown_owners(cluster, guest.target)
+        return unknown_owners(cluster, guest.target)
     if known.get(guest.vmid) != guest.target:
         return unmet(f"guest {guest.vmid} is not on {guest.target} yet")
     free = is_unlocked_on_target(cluster, guest=guest)

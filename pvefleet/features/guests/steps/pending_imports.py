@@ -16,12 +16,12 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guests import END_IMPORT_ORDER, IMPORT_PENDING
 from pvefleet.core.findings.output import SAFETY_SOURCE_UNREAD
 from pvefleet.facts.guests.pending_imports import PendingImport, Role
-from pvefleet.features.guests.replicas.state import replication_time_of
 from pvefleet.features.guests.steps.import_commands import end_imports_lines
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import unanimous_owners
 from pvefleet.model.membership import unresponsive_members
 from pvefleet.model.nodes.health import unread_source_findings
+from pvefleet.model.replicas.volumes import replication_time_of
 from pvefleet.model.verdict import MET, Blocker, Verdict, blocked, unmet
 
 if TYPE_CHECKING:

@@ -15,7 +15,8 @@ from pvefleet.core.storage.types import is_local_zfs, is_shared
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.facts.backup import takeovers
-from pvefleet.features.failover.starts import DEFAULT_START, forecast_states, is_wanted_running, known_states
+from pvefleet.features.failover.intended import guests_to_owe, intended_states
+from pvefleet.features.failover.starts import DEFAULT_START, forecast_states, is_wanted_running
 from pvefleet.features.guests.backup import hold, other_site, standby
 from pvefleet.features.guests.needs import Needs, needs_from_config
 from pvefleet.features.guests.selector import named_vmids, parse
@@ -34,6 +35,7 @@ from pvefleet.model.copies.old_volumes import own_local_volumes
 from pvefleet.model.guests import owed
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.guests.owed import held_guests
+from pvefleet.model.quorum.departure import left_membership_at
 
 _RUNNING_STATES = ("started", "enabled")
 _LACKING = {
@@ -75,7 +77,7 @@ def decide_restore(
 
     *stranded* has the node of each guest whose node was offline when the command was started.
     """
-    planner = _Planner(cluster, options, key, accepted, choice.kept)
+    planner = _Planner(cluster, options, key, accepted, choice)
     decision = planner.decision
     for finding in choice.unusable:
         planner.add_unusable(finding)
@@ -129,7 +131,7 @@ def lacking_disk_note(disk: ArchiveDisk) -> str:
 
 class _Planner:
     def __init__(
-        self, cluster: Cluster, options: RestoreOptions, key: str, accepted: Collection[str], kept: Collection[int]
+        self, cluster: Cluster, options: RestoreOptions, key: str, accepted: Collection[str], choice: Choice
     ) -> None:
         view, held = cluster.replication, held_guests(cluster).or_none
         hint = suggest(TaskCall("cluster.status"))
@@ -146,7 +148,8 @@ class _Planner:
         self._guests = cluster.guests_by_vmid
         self.placer = Placer(cluster, self.storages, to=options.to, storage=options.storage)
         self._placer_of_all = Placer(cluster, self.storages, to=options.to, storage=options.storage)
-        self._kept, self._named = kept, named_vmids(parse(options.guests))
+        self._kept, self._named = choice.kept, named_vmids(parse(options.guests))
+        self._selected = frozenset(backup.vmid for backup in choice.backups)
         self._takeovers = earlier_takeovers.current_takeovers(cluster, options.source) if options.source else {}
         self.decision = Decision()
 
@@ -334,7 +337,7 @@ class _Planner:
         return not is_held_for_other_reason and self._ha_state(vmid) in ("", "ignored")
 
     def _starts_as_after_failover(self, existing: Guest, restored: Needs, failed_node: str) -> bool:
-        was_running = known_states(self._facts, failed_node).get(existing.vmid)
+        was_running = intended_states(self._facts, failed_node).get(existing.vmid)
         if was_running is None:
             self.decision.assumed.add(existing.vmid)
         guest = needs_from_config(existing.vmid, existing.type, existing.conf, {}) if existing.conf else restored
@@ -356,11 +359,15 @@ class _Planner:
 
     def _way_back(self, guest: RestoredGuest, existing: Guest) -> WayBack | None:
         """Return None if the record is unreadable, so that the restore does not fail because of it."""
-        starts = owed.owed_starts(self._facts).or_none
-        if starts is None:
+        cluster, node = self._facts, existing.node
+        vmids = guests_to_owe(cluster, node, self._selected)
+        if vmids is None:
             return None
         volumes = own_local_volumes(guest.vmid, existing.conf, self.storages) if existing.conf else ()
-        return WayBack(volumes, not guest.start and bool(guest.owed_start or guest.vmid in starts))
+        is_first = not any(other.way_back and other.old == guest.old for other in self.decision.guests)
+        staying = tuple(vmid for vmid in vmids if vmid != guest.vmid) if is_first else ()
+        target, home = cluster.names.in_cluster(guest.node), owed.owed_failbacks(cluster).get(guest.vmid, "")
+        return WayBack(volumes, guest.vmid in vmids, left_membership_at(cluster, node) or 0, staying, target, home)
 
     def _with_hold(self, guest: RestoredGuest, backup: ChosenBackup) -> RestoredGuest:
         held, state = self._held.get(guest.vmid), self._ha_state(guest.vmid)

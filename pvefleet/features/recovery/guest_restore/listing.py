@@ -23,9 +23,17 @@ from pvefleet.features.guests.findings import has_unparsable_output, reading_fin
 from pvefleet.features.guests.listing import selector_scope, tags_of
 from pvefleet.features.guests.selector import Candidate, Selection, Selector, SelectorError, TermKind, select
 from pvefleet.features.guests.sources.archive_configs import ArchiveConfig
-from pvefleet.features.recovery.guest_restore.listing_report import GuestBackups, GuestBackupsReport, ListedBackup
+from pvefleet.features.recovery.guest_restore.listing_report import (
+    GuestBackups,
+    GuestBackupsReport,
+    ListedBackup,
+    ListedCopy,
+)
 from pvefleet.features.reporting.fields import common_fields
+from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.copy import Copy
+from pvefleet.model.copies.listing import guest_copies
 from pvefleet.model.copies.restore_points import ListingGap, RestorePoints, restore_points
 
 _GUEST_NAME = re.compile(r"[A-Za-z][A-Za-z0-9.-]*")
@@ -72,7 +80,8 @@ def backup_list(
         backups = tuple(_listed_backup(point, now) for point in points)
         shown.append(points)
         if guest := existing.get(vmid):
-            guests.append(GuestBackups(vmid, guest.type, guest.name.or_none, guest.node, False, backups))
+            copies = tuple(_listed_copy(copy, now) for copy in guest_copies(with_advice_facts(cluster), vmid))
+            guests.append(GuestBackups(vmid, guest.type, guest.name.or_none, guest.node, False, backups, copies))
         elif backups:
             name = _deleted_name(everywhere, configs.get(vmid))
             guests.append(GuestBackups(vmid, backups[0].type, name, "", True if inventory.known else None, backups))
@@ -90,6 +99,19 @@ def backup_list(
         selector=selector.text,
         complete=not found.gaps,
         guests=tuple(guests),
+    )
+
+
+def _listed_copy(copy: Copy, now: int) -> ListedCopy:
+    return ListedCopy(
+        kind=copy.kind,
+        node=copy.node,
+        taken_at=None if copy.time is None else utc_time(copy.time),
+        age_seconds=None if copy.time is None else max(0, now - copy.time),
+        volumes=copy.volumes,
+        complete=not copy.missing,
+        unique=copy.is_unique.value,
+        problem=copy.problem,
     )
 
 

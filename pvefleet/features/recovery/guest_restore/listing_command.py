@@ -6,7 +6,6 @@ from collections.abc import Collection
 
 from pvefleet.cli.fleet import Fleet
 from pvefleet.facts.backup.backups import RESTORE_POINTS, SERVERS_LISTED_ONCE, server_snapshots_of
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.list_command import sections_for
 from pvefleet.features.guests.selector import named_vmids, parse
@@ -14,6 +13,7 @@ from pvefleet.features.recovery.guest_restore.archive_command import read_archiv
 from pvefleet.features.recovery.guest_restore.listing import backup_list, points_to_identify
 from pvefleet.features.recovery.guest_restore.listing_report import GuestBackupsReport
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.listing import COPY_READS
 from pvefleet.model.copies.restore_points import has_unlisted_server
 
 _MAX_FILTERS = 8
@@ -26,7 +26,7 @@ def list_backups(fleet: Fleet, text: str) -> GuestBackupsReport:
     A recording has no archives, so a replay takes the names of deleted guests from the notes of their backups.
     """
     selector = parse(text)
-    cluster = read_restore_points(fleet, named_vmids(selector), GUEST_CONFIGS, *sections_for(selector))
+    cluster = read_restore_points(fleet, named_vmids(selector), *COPY_READS, *sections_for(selector))
     is_live = fleet.replay is None and fleet.offline is None
     read = read_archive_configs(fleet, points_to_identify(cluster, selector) if is_live else ())
     configs = {point.vmid: config.value for point, config in read.items() if config.or_none}

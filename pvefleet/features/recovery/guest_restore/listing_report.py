@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from pvefleet.core.report import ClusterReport
 from pvefleet.facts.backup.backups import KeyState, Verification
+from pvefleet.model.copies.copy import CopyKind
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +46,31 @@ class ListedBackup:
 
 
 @dataclass(frozen=True, slots=True)
+class ListedCopy:
+    """One copy of a guest's disks on a node.
+
+    Attributes:
+        kind: ``attached``, ``replica``, ``former-owner`` or ``salvaged``.
+        node: the node that has the copy.
+        taken_at: up to when the copy has all writes, in UTC and ISO 8601; null if it is attached, or if that is unknown.
+        age_seconds: the time since then.
+        volumes: its datasets or volume IDs.
+        complete: whether it has all local disks of the guest.
+        unique: whether it has writes that no other copy has; null if that is unknown.
+        problem: why a failover cannot use it; empty if it can.
+    """
+
+    kind: CopyKind
+    node: str
+    taken_at: str | None
+    age_seconds: int | None
+    volumes: tuple[str, ...]
+    complete: bool
+    unique: bool | None
+    problem: str
+
+
+@dataclass(frozen=True, slots=True)
 class GuestBackups:
     """One guest and its restore points.
 
@@ -55,6 +81,7 @@ class GuestBackups:
         node: the node that owns the guest; empty for a deleted guest.
         deleted: whether the guest exists only as backups; null if no node listed the cluster's guests.
         backups: the restore points, newest first.
+        copies: the attached disks, and then the other copies on the nodes that were read, newest first.
     """
 
     vmid: int
@@ -63,6 +90,7 @@ class GuestBackups:
     node: str
     deleted: bool | None
     backups: tuple[ListedBackup, ...]
+    copies: tuple[ListedCopy, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

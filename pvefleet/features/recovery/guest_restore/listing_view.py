@@ -1,4 +1,4 @@
-"""The table of ``guest.backups``."""
+"""The tables of ``guest.backups``."""
 
 from __future__ import annotations
 
@@ -12,7 +12,13 @@ from pvefleet.cli.views.local_time import local_time
 from pvefleet.cli.views.rows import Cell, Column, print_rows
 from pvefleet.core.formatting import compact_size, count, named, span
 from pvefleet.facts.backup.backups import KeyState, Verification
-from pvefleet.features.recovery.guest_restore.listing_report import GuestBackups, GuestBackupsReport, ListedBackup
+from pvefleet.features.recovery.guest_restore.listing_report import (
+    GuestBackups,
+    GuestBackupsReport,
+    ListedBackup,
+    ListedCopy,
+)
+from pvefleet.model.copies.copy import CopyKind
 
 _TAKEN = Column("TAKEN")
 _COLUMNS = (
@@ -27,6 +33,15 @@ _COLUMNS = (
     Column("VOLUME ID", shrink_order=5, hide_if_cut=True),
     Column("NOTES", shrink_order=6, free_text=True),
 )
+_COPY_COLUMNS = (
+    Column("VMID", right=True),
+    Column("COPY"),
+    Column("NODE"),
+    Column("AGE", right=True),
+    Column("UNIQUE DATA"),
+    Column("STATUS", shrink_order=1),
+    Column("VOLUMES", shrink_order=2, hide_if_cut=True),
+)
 _UNKNOWN: Cell = ("?", "unseen")
 _NONE: Cell = ("-", "unseen")
 _KEY_LABELS = {KeyState.PRESENT: "encrypted", KeyState.MISSING: "no key", KeyState.DIFFERENT: "wrong key"}
@@ -34,7 +49,7 @@ _VERIFICATION_LABELS = {Verification.OK: "verified", Verification.FAILED: "corru
 
 
 def print_guest_backups(report: GuestBackupsReport, console: Console) -> None:
-    """Print one line per restore point and per guest that has none, then the findings."""
+    """Print one line per restore point and per guest that has none, the copies on the nodes, and the findings."""
     if report.guests:
         # The zone's abbreviation changes with daylight saving time. A common one is named once, in the heading.
         zones = {_taken(backup)[1] for guest in report.guests for backup in guest.backups}
@@ -42,8 +57,24 @@ def print_guest_backups(report: GuestBackupsReport, console: Console) -> None:
         columns = [Column(f"TAKEN ({zone})") if zone and column is _TAKEN else column for column in _COLUMNS]
         print_rows(columns, [row for guest in report.guests for row in _rows(report, guest, zone)], console)
     console.print(Text(_summary(report), "title"))
+    if rows := [_copy_row(guest, copy) for guest in report.guests if guest.copies[1:] for copy in guest.copies]:
+        console.print()
+        print_rows(_COPY_COLUMNS, rows, console)
     console.print()
     print_report_findings(report, console)
+
+
+def _copy_row(guest: GuestBackups, copy: ListedCopy) -> tuple[Cell, ...]:
+    age = _NONE if copy.kind is CopyKind.ATTACHED else _UNKNOWN
+    return (
+        str(guest.vmid),
+        copy.kind,
+        copy.node,
+        age if copy.age_seconds is None else span(copy.age_seconds),
+        {True: "yes", False: "no", None: _UNKNOWN}[copy.unique],
+        (copy.problem, "warn") if copy.problem else "complete",
+        ", ".join(copy.volumes),
+    )
 
 
 def _taken(backup: ListedBackup) -> tuple[str, str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from itertools import count
 
 from parsers.guest_conf import GuestConf
@@ -30,7 +31,6 @@ from pvefleet.features.guests.comparison.disks import missing_disks
 from pvefleet.features.guests.comparison.findings import data_finding, doubt_findings
 from pvefleet.features.guests.comparison.staleness import awaits_verification, is_from_rebuild, recent_rebuild
 from pvefleet.features.guests.needs import needs_from_config
-from pvefleet.features.guests.replicas.state import latest_common_snapshot
 from pvefleet.features.guests.sources.archive_configs import DiskContent
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
@@ -41,6 +41,8 @@ from pvefleet.features.recovery.sources.node_restore import HELD_VOLUMES
 from pvefleet.features.snapshots.external_tools import SENDERS, tool_of_snapshot
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.copy import Copy, best_copy
+from pvefleet.model.copies.listing import spare_copies
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.guests.identity import guest_uid
 from pvefleet.model.guests.owed import held_guests
@@ -54,6 +56,7 @@ from pvefleet.model.replicas.volumes import (
     disk_volumes,
     first_volume,
     is_volume,
+    latest_common_snapshot,
     split_properties,
 )
 
@@ -404,29 +407,31 @@ def replica_target_finding(cluster: Cluster, vmid: int, node: str) -> Finding | 
 
 def newer_replica_finding(cluster: Cluster, backup: ChosenBackup, guest: Guest | None) -> Finding | None:
     """Return a finding if another node has newer data of the guest than the backup: a replica, or shared disks."""
-    synced, node = _newest_replica(cluster, backup.vmid, owner=guest.node if guest else "")
-    if synced <= backup.taken:
+    copies = spare_copies(cluster, backup.vmid) if guest else _unconfigured_replicas(cluster, backup.vmid)
+    newer = [copy for copy in copies if (copy.time or 0) > backup.taken and not copy.of_earlier_guest]
+    if not newer:
         return _shared_disks_finding(cluster, backup, guest) if guest and guest.owner_down else None
-    subject = str(backup.vmid)
-    message = f"the replica of guest {backup.vmid} on {node} is {span(synced - backup.taken)} newer than the backup"
+    copy, subject = best_copy(newer) or min(newer, key=lambda copy: copy.rank), str(backup.vmid)
+    noun, lead = replace(copy, node="").noun, span((copy.time or 0) - backup.taken)
+    message = f"{noun} of guest {backup.vmid} on {copy.node} is {lead} newer than the backup"
     if guest is None:
-        return REPLICA_IS_NEWER.finding(subject, message, fix=_COPY_REPLICA_FIX, node=node, lost="")
+        return REPLICA_IS_NEWER.finding(subject, message, fix=_COPY_REPLICA_FIX, node=copy.node, lost="")
+    if copy.problem:
+        fix: Fix = (manual_step(f"Restore the backup. The newer disks are kept on {copy.node}, so copy what you need"),)
+        return REPLICA_IS_NEWER.finding(subject, f"{message}, but cannot be started", [copy.problem], fix=fix)
     fix = _FAILOVER_FIX if guest.owner_down else ()
-    return REPLICA_IS_NEWER.finding(subject, message, fix=fix, node=node, lost=guest.node)
+    return REPLICA_IS_NEWER.finding(subject, message, fix=fix, node=copy.node, lost=guest.node)
 
 
-def _newest_replica(cluster: Cluster, vmid: int, *, owner: str) -> tuple[int, str]:
-    """Return the time and the node of the guest's newest replica outside its *owner*; the time is 0 without any."""
+def _unconfigured_replicas(cluster: Cluster, vmid: int) -> Iterator[Copy]:
+    """Yield the replicas of a guest without a configuration, whose disks are known only by their names."""
     snapshots: dict[str, list[set[str]]] = defaultdict(list)
     for node, dataset in zfs_volumes(cluster).get(vmid, ()):
-        pool = pool_of(cluster, node)
-        if node != owner and pool and pool.snapshots.get(dataset):
+        if (pool := pool_of(cluster, node)) and pool.snapshots.get(dataset):
             snapshots[node].append({snapshot.name for snapshot in pool.snapshots[dataset]})
-    newest = (0, "")
     for node, names in snapshots.items():
         if latest := latest_common_snapshot(names):
-            newest = max(newest, (latest[0], node))
-    return newest
+            yield Copy(time=latest[0], node=node)
 
 
 def _shared_disks_finding(cluster: Cluster, backup: ChosenBackup, guest: Guest) -> Finding | None:

@@ -43,11 +43,19 @@ class WayBack:
 
     Attributes:
         volumes: the IDs of the guest's local volumes on that node.
-        keeps_start: the guest is not started, and remains owed a start.
+        keeps_start: the guest is owed a start, even if the restore does not start it.
+        failed_at: when the node left the membership.
+        staying: the node's other guests that should be running.
+        target: the cluster's name of the guest's new node.
+        home: the node to fail back to, if an earlier rescue has brought the guest to the failed node.
     """
 
     volumes: tuple[str, ...]
     keeps_start: bool
+    failed_at: int = 0
+    staying: tuple[int, ...] = ()
+    target: str = ""
+    home: str = ""
 
 
 @dataclass(frozen=True, slots=True)

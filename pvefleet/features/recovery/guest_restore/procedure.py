@@ -52,6 +52,7 @@ from pvefleet.features.recovery.guest_restore.vmid_rules import unknown_rules_no
 from pvefleet.features.recovery.sources.node_restore import HELD_VOLUMES
 from pvefleet.features.recovery.sources.vmid_rules import VMID_RULES
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.redundancy import last_copy_lines
 from pvefleet.model.guests import owed
 from pvefleet.model.membership import unresponsive_members
 from pvefleet.model.unread_sources import plan_timeout_findings
@@ -186,6 +187,8 @@ class RestoreGuests(Procedure[Premise]):
                 f"reset to the state of {age} ago, without snapshots: {gates.format_vmids(replaced)}; "
                 "old configurations and disks are kept"
             )
+        renamed = {guest.vmid: {volume.node for volume in guest.volumes} for guest in premise.guests}
+        lines += last_copy_lines(cluster, renamed, until="the next replication, which is a full transfer")
         lines += self._copy_impact(premise, cluster)
         held = [guest.vmid for guest in premise.guests if guest.stays_held]
         assumed = {guest.vmid: guest.type for guest in premise.guests if guest.start and guest.vmid in decision.assumed}

@@ -20,7 +20,7 @@ from pvefleet.features.failover import start_steps as failover_start
 from pvefleet.features.failover.takeover_checks import is_down_or_rejoined
 from pvefleet.features.guest_power.checks import can_start_guests
 from pvefleet.features.guests.backup import hold, other_site
-from pvefleet.features.guests.owed_steps import owe_starts_step, record_restore_step
+from pvefleet.features.guests.owed_steps import Move, NodeFailure, owe_starts_step, record_failure_step
 from pvefleet.features.guests.placement.replica_fit import reenabling_loses_no_data
 from pvefleet.features.guests.startup import Position, start_waves
 from pvefleet.features.guests.steps import gates, guest_lanes, guest_state, pending_imports, start_stop
@@ -116,6 +116,8 @@ class _GuestSteps:
             yield self._record_choice()
         if guest.is_restored:
             return
+        if guest.old and guest.way_back:
+            yield self._record_failure(guest.old.pve_node, guest.way_back)
         revert = Revert.on_undo(self._put_back())
         if self.commands.backup.is_file and self.commands.options.verify and not guest.skips_verification:
             yield self._verify()
@@ -136,14 +138,13 @@ class _GuestSteps:
             yield owe_starts_step(self.guest.node, {vmid: reason}, id=f"owed/{vmid}", by=NAME, event=self.commands.key)
         if self.guest.needs_release and not self.guest.stays_held:
             yield self._release()
-        if self.guest.old and self.guest.way_back:
-            yield self._record_way_back(self.guest.old.pve_node, self.guest.way_back)
 
-    def _record_way_back(self, home: str, way_back: WayBack) -> ActionStep:
-        guest, key = self.guest, self.commands.key
-        return record_restore_step(
-            guest.node, guest.vmid, home=home, volumes=way_back.volumes, keep_start=way_back.keeps_start, event=key
-        )
+    def _record_failure(self, node: str, way_back: WayBack) -> ActionStep:
+        guest = self.guest
+        move = Move(guest.vmid, way_back.target or guest.node, guest.start, way_back.volumes)
+        owed = (guest.vmid, *way_back.staying) if way_back.keeps_start else way_back.staying
+        failure = NodeFailure(node, way_back.failed_at, NAME, f"{self.commands.key}/failure", owed, (move,))
+        return record_failure_step(guest.node, failure, id=f"record/{guest.vmid}")
 
     def _receipts(self, *kinds: str) -> tuple[str, ...]:
         return tuple(f"{kind}-{self.guest.vmid}-{self.commands.key}" for kind in kinds)

@@ -9,8 +9,10 @@ import pytest
 from parsers import guest_conf
 from pvefleet.facts.storage.zfs import Dataset, VolumeSnapshot
 from pvefleet.features.guests.needs import LocalDisk, needs_from_config
-from pvefleet.features.guests.replicas.state import Replica, replica_of, replication_time_of
+from pvefleet.model.copies.copy import Copy
+from pvefleet.model.copies.zfs import copy_in_pool
 from pvefleet.model.replicas.target_only import Pool
+from pvefleet.model.replicas.volumes import replication_time_of
 
 DISKS = (LocalDisk("scsi0", "rpool/data/a"), LocalDisk("scsi1", "rpool/data/b"))
 DISKLESS = needs_from_config(100, "qemu", guest_conf.read("memory: 16\n"), {})
@@ -34,18 +36,18 @@ def pool_of(written: int = 0, **snapshots: tuple[str, ...]) -> Pool:
 @pytest.mark.parametrize(
     ("pool", "expected"),
     [
-        (pool_of(a=(NEW,), b=(NEW,)), Replica("", 1900, NEW)),
-        (pool_of(a=("before-upgrade", NEW), b=(NEW,)), Replica("", 1900, NEW)),
-        (pool_of(a=(OLD, NEW), b=(OLD,)), Replica("", 1000, OLD, newer_datasets=("rpool/data/a",))),
+        (pool_of(a=(NEW,), b=(NEW,)), Copy("", 1900, NEW)),
+        (pool_of(a=("before-upgrade", NEW), b=(NEW,)), Copy("", 1900, NEW)),
+        (pool_of(a=(OLD, NEW), b=(OLD,)), Copy("", 1000, OLD, newer_datasets=("rpool/data/a",))),
         (pool_of(a=(OLD, "by-hand"), b=(OLD,)),
-         Replica("", 1000, OLD, newer_datasets=("rpool/data/a",), newer_snapshots=("by-hand",))),
-        (pool_of(a=(OLD, OTHER, NEW), b=(OLD, OTHER)), Replica("", 1500, OTHER, newer_datasets=("rpool/data/a",))),
-        (pool_of(a=(OLD,), b=(NEW,)), Replica("the replica's disks have no replication snapshot in common")),
+         Copy("", 1000, OLD, newer_datasets=("rpool/data/a",), newer_snapshots=("by-hand",))),
+        (pool_of(a=(OLD, OTHER, NEW), b=(OLD, OTHER)), Copy("", 1500, OTHER, newer_datasets=("rpool/data/a",))),
+        (pool_of(a=(OLD,), b=(NEW,)), Copy("the replica's disks have no replication snapshot in common")),
         (pool_of(a=("by-hand",), b=("by-hand",)),
-         Replica("the replica's disks have no replication snapshot in common")),
-        (pool_of(a=(NEW,)), Replica("the replica is missing disk scsi1")),
-        (pool_of(c=(NEW,)), Replica("no replica of the guest's disks")),
-        (pool_of(512, a=(NEW,), b=(NEW,)), Replica("", 1900, NEW, modified_datasets=("rpool/data/a", "rpool/data/b"))),
+         Copy("the replica's disks have no replication snapshot in common")),
+        (pool_of(a=(NEW,)), Copy("the replica is missing disk scsi1")),
+        (pool_of(c=(NEW,)), Copy("no replica of the guest's disks")),
+        (pool_of(512, a=(NEW,), b=(NEW,)), Copy("", 1900, NEW, modified_datasets=("rpool/data/a", "rpool/data/b"))),
     ],
     ids=[
         "complete replica", "older guest snapshot", "interrupted replication", "newer manual snapshot",
@@ -53,12 +55,12 @@ def pool_of(written: int = 0, **snapshots: tuple[str, ...]) -> Pool:
         "no common snapshot", "never replicated", "one disk is missing", "all disks are missing", "modified replica",
     ],
 )  # fmt: skip
-def test_replica_state_is_the_newest_replication_snapshot_common_to_all_disks(pool: Pool, expected: Replica) -> None:
-    assert replica_of(GUEST, pool, now=NOW) == expected
+def test_replica_state_is_the_newest_replication_snapshot_common_to_all_disks(pool: Pool, expected: Copy) -> None:
+    assert copy_in_pool(GUEST, pool, now=NOW) == expected
 
 
 def test_a_guest_without_local_disks_needs_no_replica() -> None:
-    assert replica_of(DISKLESS, pool_of(), now=NOW) == Replica()
+    assert copy_in_pool(DISKLESS, pool_of(), now=NOW) == Copy()
 
 
 @pytest.mark.parametrize("disabled", [False, True])
@@ -67,7 +69,7 @@ def test_writes_of_unknown_cause_count_if_the_container_may_have_run_on_the_node
     pool = pool_of(4096, a=(NEW,), b=(NEW,))
     pool = replace(pool, datasets={name: replace(dataset, volume=False) for name, dataset in pool.datasets.items()})
 
-    assert bool(replica_of(GUEST, pool, now=NOW, replication_disabled=disabled).modified_datasets) is disabled
+    assert bool(copy_in_pool(GUEST, pool, now=NOW, replication_disabled=disabled).modified_datasets) is disabled
 
 
 @pytest.mark.parametrize("name", ["__replicate_100-0_x__", "replicate_100-0_1000__", "__replicate_100_1000__", "daily"])

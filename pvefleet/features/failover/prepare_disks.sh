@@ -1,0 +1,32 @@
+# Prepare a guest's disks on the node that takes it over. A repetition continues an interrupted attempt.
+#
+# $1     the VMID
+# $2     the guest's HA resource ID, or an empty string
+# $3     the task record that a success leaves
+# $4     "rollback" returns the disks to the snapshot. "keep" leaves their data as it is, and saves it in the snapshot.
+# $5     the snapshot
+# $6...  for each disk, its dataset. For "keep", also the dataset that has its data now, and a free name for a dataset
+#        that has taken the disk's name since the salvage.
+# REFUSED  the exit status if nothing was changed
+# Needs RECORD_SUCCESS_FUNCTION and held.
+
+id=$1 sid=$2 record=$3 action=$4 snapshot=$5
+shift 5
+[ -d /etc/pve/nodes ] || { echo "/etc/pve is not mounted, so the owner of guest $id is unknown"; exit "$REFUSED"; }
+if held "$sid"; then echo "HA still manages $sid"; exit "$REFUSED"; fi
+if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "guest $id is already on this node"; exit "$REFUSED"; fi
+exists() { zfs list -H -o name "$1" >/dev/null 2>&1; }
+while [ $# -gt 0 ]; do
+  if [ "$action" = rollback ]; then
+    zfs rollback -r "$1@$snapshot" || exit
+    shift
+    continue
+  fi
+  if [ "$2" != "$1" ] && exists "$2"; then
+    ! exists "$1" || zfs rename "$1" "$3" || exit
+    zfs rename "$2" "$1" || exit
+  fi
+  exists "$1@$snapshot" || zfs snapshot "$1@$snapshot" || exit
+  shift 3
+done
+note_success "$record"

@@ -1,0 +1,107 @@
+"""List every copy of one guest. A node or a backup storage that was not read contributes none."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
+
+from pvefleet.facts.backup.backups import RestorePoint
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.owed_starts import OWED_STARTS
+from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
+from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.copy import Copy, CopyKind
+from pvefleet.model.copies.old_volumes import old_volumes, volume_name
+from pvefleet.model.copies.zfs import LocalDisk, copies_in_pool
+from pvefleet.model.guests import owed
+from pvefleet.model.guests.identity import creation_time
+from pvefleet.model.maybe import Maybe
+from pvefleet.model.replicas.target_only import may_have_run_on, pool_of, target_only_data
+from pvefleet.model.replicas.unsalvaged import job_to
+from pvefleet.model.replicas.volumes import dataset_of, disk_volumes, local_disks
+
+COPY_READS = (GUEST_CONFIGS, REPLICATION, REPLICATION_CONFIG, ZFS, LOCAL_VOLUMES, OWED_STARTS)
+_NOT_ON_ZFS = "a failover can use only copies on ZFS"
+
+
+@dataclass(frozen=True, slots=True)
+class _Disks:
+    vmid: int
+    created: int
+    disks: tuple[LocalDisk, ...]
+    others: tuple[tuple[str, str], ...]
+    """The option and the volume ID of each local disk that is not on ZFS."""
+
+
+def guest_copies(cluster: Cluster, vmid: int, backups: Iterable[RestorePoint] = ()) -> tuple[Copy, ...]:
+    """Return the attached disks, and then the copies on the nodes and the *backups*, the best first."""
+    view, found = cluster.replication, [backup_copy(point) for point in backups]
+    conf, storages, owner = view.configs.get(vmid), view.storages.or_none, view.node_of(vmid)
+    if conf is None or storages is None:
+        return tuple(found)
+    volumes = [volume for volume in local_disks(conf, storages) if not volume.key.startswith("unused")]
+    guest = _Disks(
+        vmid,
+        creation_time(conf),
+        tuple(LocalDisk(volume.key, dataset_of(volume.name, storages)) for volume in volumes if volume.replicable),
+        tuple((volume.key, volume.name) for volume in volumes if not volume.replicable),
+    )
+    for node in cluster.inside_nodes:
+        found += _on_node(cluster, guest, node.name) if node.responded else ()
+    pool = pool_of(cluster, owner) if guest.disks else None
+    absent = (disk for disk in guest.disks if pool and disk.dataset not in pool.datasets)
+    missing = tuple(disk.key for disk in absent if pool and not pool.unavailable((disk.dataset,)))
+    problem = f"disk {', '.join(missing)} is missing" if missing else ""
+    if volumes and not cluster.responding_node(owner):
+        problem = f"{owner} is unreachable"
+    attached = Copy(problem, None, CopyKind.ATTACHED, owner, tuple(disk_volumes(conf)), missing, Maybe(not missing))
+    return attached, *sorted(found, key=lambda copy: copy.rank)
+
+
+def spare_copies(cluster: Cluster, vmid: int, backups: Iterable[RestorePoint] = ()) -> list[Copy]:
+    """Return the :func:`guest_copies` without the attached disks."""
+    return [copy for copy in guest_copies(cluster, vmid, backups) if copy.kind is not CopyKind.ATTACHED]
+
+
+def backup_copy(point: RestorePoint) -> Copy:
+    """Return a backup as a copy."""
+    problem = "" if point.is_usable else "its key is missing, or it has failed its verification"
+    return Copy(problem, point.taken, CopyKind.BACKUP, volumes=(point.volid,))
+
+
+def _on_node(cluster: Cluster, guest: _Disks, node: str) -> Iterator[Copy]:
+    view, departure = cluster.replication, owed.departures(cluster).get((guest.vmid, node))
+    pool, job, owner = pool_of(cluster, node), job_to(view, guest.vmid, node), view.node_of(guest.vmid)
+    may_have_run = job is None or may_have_run_on(view, job, node)
+    if guest.others:
+        yield from _beside_zfs(cluster, guest, node, departure)
+    if pool is None or not guest.disks:
+        return
+    for copy in copies_in_pool(guest, pool, now=view.clock, may_have_run=may_have_run, departure=departure):
+        if not copy.volumes or (node == owner and copy.kind is not CopyKind.SALVAGED):
+            continue
+        if copy.kind is CopyKind.REPLICA:
+            data = target_only_data(cluster, job.id if job else f"{guest.vmid}-0", source=owner, target=node)
+            copy = replace(copy, is_unique=Maybe.UNKNOWN if data is None else Maybe(bool(data)))
+        if others := tuple(key for key, _ in guest.others):
+            copy = replace(copy, missing=(*copy.missing, *others), problem=f"disk {', '.join(others)} is not on ZFS")
+        yield copy
+
+
+def _beside_zfs(cluster: Cluster, guest: _Disks, node: str, departure: owed.Departure | None) -> Iterator[Copy]:
+    """Yield the recorded old volumes on other storage than ZFS, and the salvaged logical volumes."""
+    old, time = old_volumes(cluster, guest.vmid, node), departure.at or None if departure else None
+    zfs_names = {disk.dataset.rpartition("/")[2] for disk in guest.disks}
+    sets = {"": [volume for volume in (*old.to_salvage, *old.kept) if volume_name(volume) not in zfs_names]}
+    for storage in dict.fromkeys(volume.partition(":")[0] for _, volume in guest.others):
+        for name in sorted(cluster.node(node).volumes_on(storage).or_else(())):
+            prefix, is_own, _ = name.partition(f"-vm-{guest.vmid}-disk-")
+            if is_own and prefix.startswith("salvage-") and prefix.count("-") == 1:
+                sets.setdefault(prefix, []).append(f"{storage}:{name}")
+    for prefix, volumes in sets.items():
+        if volumes:
+            kind = CopyKind.SALVAGED if prefix else CopyKind.FORMER_OWNER
+            missing = tuple(key for key, _ in guest.others[len(volumes) :])
+            yield Copy(_NOT_ON_ZFS, time, kind, node, tuple(volumes), missing, Maybe.YES, departure is not None)
