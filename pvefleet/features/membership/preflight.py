@@ -25,9 +25,10 @@ from pvefleet.core.findings.preflight import (
     NO_CLUSTER_YET,
     NO_QUORUM_UNTIL_SECOND_NODE,
     NO_SUCH_CLUSTER,
+    NODE_FACTS_UNREAD,
     NODELIST_BEING_CHANGED,
 )
-from pvefleet.facts.observation import ProblemKind, Seen
+from pvefleet.facts.observation import ProblemKind, Seen, describe_unread
 from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.features.corosync.link_edit import link_addresses, link_numbers
 from pvefleet.features.guests.placement.transfer_fit import transfer_network_findings
@@ -190,8 +191,14 @@ def _quorum_findings(
 
 
 def _authkey_findings(cluster_facts: Cluster) -> Iterator[Finding]:
-    read = {node.name: node.authkey for node in cluster_facts.responding_nodes if node.authkey.was_polled}
-    keys = {name: seen.or_none or "none" for name, seen in read.items() if seen.kind is not ProblemKind.TIMED_OUT}
+    keys = {}
+    for node in cluster_facts.responding_nodes:
+        authkey = node.authkey
+        if authkey.is_read or authkey.kind is ProblemKind.ABSENT:
+            keys[node.name] = authkey.or_else("none")
+        # The engine reports a timeout, because a join depends on this source.
+        elif authkey.was_polled and authkey.kind is not ProblemKind.TIMED_OUT:
+            yield NODE_FACTS_UNREAD.finding(node.name, describe_unread(authkey, node.name))
     yield from authkey_findings(cluster_facts.cluster, keys)
 
 

@@ -454,3 +454,20 @@ def test_restrict_to_nodelist_excludes_a_node_that_has_not_joined_yet() -> None:
         "pve02",
         "pve03",
     ]
+
+
+@pytest.mark.parametrize(
+    ("fault", "expected"),
+    [
+        (override_source("authkey", "", 1, "sha256sum: Input/output error", on="pve02"), ("PFL-E-0004", "pve02")),
+        (override_source("authkey", "garbage\n", on="pve02"), ("PFL-E-0004", "pve02")),
+        (override_source("authkey", "", 1, "sha256sum: No such file or directory", on="pve02"), ("CFG-E-0008", "lab")),
+    ],
+    ids=["failed", "unparsable", "missing"],
+)
+def test_preflight_distinguishes_a_members_unread_authkey_from_a_missing_one(
+    fault: Fault, expected: tuple[str, str]
+) -> None:
+    scenario = JoinScenario()
+    fault(scenario)
+    assert scenario.finding_keys() == [expected]
