@@ -23,7 +23,7 @@ from pvefleet.core.findings.config import CONF_FAILS_RESTART
 from pvefleet.core.formatting import count, utc_time
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.observation import ProblemKind, Unread
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
 from pvefleet.features.certificates.key_checks import RESTORE_CA, describe_key_fault, key_findings, key_fix
 from pvefleet.features.certificates.report import ApiRow, CertificateRow, CertificatesReport
@@ -267,9 +267,13 @@ def is_signed_by_cluster_ca(cluster: Cluster, *, node: str) -> Verdict:
 def proxy_serves_certificate(cluster: Cluster, *, node: str) -> Verdict:
     """Check that pveproxy on *node* serves the expected certificate."""
     certificates = cluster.node(node)[CERTIFICATES]
-    expected, served = certificates.expected, certificates.served.or_none
-    if expected is None or served is None:
+    if certificates.served.kind is ProblemKind.FAILED:
         return unmet(f"pveproxy on {node} does not serve a certificate")
-    if expected.fingerprint != served.fingerprint:
+    if not certificates.files.is_read:
+        raise Unread(certificates.files)
+    expected = certificates.expected
+    if expected is None:
+        return unmet(f"{NODE_CERTIFICATE} on {node} is missing")
+    if expected.fingerprint != certificates.served.value.fingerprint:
         return unmet(f"pveproxy on {node} still serves a different certificate than {expected.path}")
     return MET

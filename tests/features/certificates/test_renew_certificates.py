@@ -5,13 +5,17 @@ Nodes are renewed one at a time and verified by the certificate that they serve.
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from pvefleet.engine import planning, runs
 from pvefleet.engine.reports.runs import RunReport, RunState
+from pvefleet.features.certificates.checks import proxy_serves_certificate
 from pvefleet.features.certificates.renew_certificates import RenewCertificates
+from pvefleet.features.certificates.sources.certificates import CERTIFICATES
+from pvefleet.model.verdict import evaluate
 from tests.support.certificate_stage import make_certificate_stage
 from tests.support.certificates import CA_CERTIFICATE, CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output
 from tests.support.in_memory.process import Killed, Process
@@ -136,3 +140,26 @@ def test_renew_certs_can_be_resumed_from_every_kill_point(tmp_path: Path, author
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert all(fingerprints(stage)[name] != before[name] for name in NODES), kill_point
             assert {name: stage.world[name].served_certificate for name in NODES} == fingerprints(stage), kill_point
+
+
+@pytest.mark.parametrize(
+    ("source", "answer", "why"),
+    [
+        ("certificate-served", (1, "", "127.0.0.1:8006 shows no certificate"), "does not serve a certificate"),
+        ("certificate-served", (124, "", ""), "openssl s_client on pve02 could not be read: timed out"),
+        ("certificate-served", (0, "garbage\n", ""), "openssl s_client on pve02 could not be read"),
+        ("certificates", (1, "", "unable to load certificate"), "openssl x509 on pve02 could not be read"),
+        ("certificates", (0, f"missing={NODE_CERTIFICATE}\n", ""), f"{NODE_CERTIFICATE} on pve02 is missing"),
+    ],
+    ids=["none served", "timeout", "unparsable", "files unread", "file missing"],
+)
+def test_pveproxy_is_said_to_serve_no_certificate_only_if_that_was_observed(
+    tmp_path: Path, source: str, answer: tuple[int, str, str], why: str
+) -> None:
+    world = make_certificate_stage(tmp_path / "stage").world
+    world["pve02"].overrides[source] = answer
+
+    verdict = evaluate(partial(proxy_serves_certificate, node="pve02"), world.facts(CERTIFICATES))
+
+    assert not verdict.met
+    assert why in verdict.why
