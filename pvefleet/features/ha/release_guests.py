@@ -25,6 +25,7 @@ from pvefleet.engine.targets import resource_targets
 from pvefleet.facts.runs.detached import FOLDER
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.ha.state import requested_state_of
 from pvefleet.model.verdict import MET, Verdict, blocked, unmet
 
 IGNORED = "ignored"
@@ -74,7 +75,7 @@ def _options_set(resource: HaResource) -> tuple[tuple[str, str], ...]:
 def requested_state(cluster: Cluster, *, sid: str) -> str:
     """Return the requested state of a guest, such as ``started``; empty if the guest is not an HA resource."""
     resources = cluster.ha.resources.value
-    return (resources[sid].state or "started") if sid in resources else ""
+    return requested_state_of(resources[sid]) if sid in resources else ""
 
 
 def has_requested_state(
@@ -92,7 +93,8 @@ def has_requested_state(
 
 def _has_one_of(cluster: Cluster, sid: str, states: Collection[str]) -> Verdict:
     current = requested_state(cluster, sid=sid)
-    if current in states:
+    # A stored plan may have the alias.
+    if current in states or (current == "started" and "enabled" in states):
         return MET
     return unmet(f"the requested HA state of {sid} is {current}" if current else f"{sid} is not an HA resource")
 
