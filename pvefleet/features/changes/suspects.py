@@ -12,6 +12,7 @@ from pvefleet.facts.changes.document import NodeChanges
 from pvefleet.facts.changes.items import ItemKind, Key, is_same
 from pvefleet.features.changes.differences import Change, Difference, changed_lines, cluster_changes, differences
 from pvefleet.features.changes.expected_differences import without_expected_differences
+from pvefleet.model.names import NodeNames
 
 MAX_SUSPECTS = 3
 _RECENT_SECONDS = 86_400
@@ -50,6 +51,8 @@ _SUBJECTS = {
 _LIBRARY_PACKAGE = re.compile(r"(lib[a-z_+-]*[a-z+])[\d.-]+(?:t64)?")
 _DISTINCTIVE_VALUE = re.compile(r"[\w/.:-]{2,}[/.][\w/.:-]{2,}")
 """A path, host name or address."""
+_NODE_FILE = re.compile(r"/etc/pve/nodes/(?P<node>[^/]+)/(?!ssh_known_hosts$).+")
+"""A file that concerns only one node, such as its TLS key. The other nodes read its SSH host key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,10 +75,10 @@ class _Candidate:
 
 
 def suspects(
-    states: Mapping[str, NodeChanges], failure: Failure, healthy: Collection[str]
+    states: Mapping[str, NodeChanges], failure: Failure, healthy: Collection[str], names: NodeNames
 ) -> list[Change | Difference]:
     """Return the likeliest suspects first. *healthy* are the nodes on which nothing of this kind fails."""
-    candidates = _scored_changes(states, failure)
+    candidates = _scored_changes(states, failure, names)
     comparable = without_expected_differences(states)
     for node in (node for node in failure.nodes if node in states):
         for difference in differences(comparable, node, sorted(healthy)):
@@ -99,10 +102,12 @@ def suspects(
     return [candidate.suspect for candidate in shown]
 
 
-def _scored_changes(states: Mapping[str, NodeChanges], failure: Failure) -> dict[tuple[str, Key], _Candidate]:
+def _scored_changes(
+    states: Mapping[str, NodeChanges], failure: Failure, names: NodeNames
+) -> dict[tuple[str, Key], _Candidate]:
     """Return the newest change of each item that is related to the failure or recent, by node and item."""
     candidates: dict[tuple[str, Key], _Candidate] = {}
-    changes = list(_candidate_changes(states, failure))
+    changes = list(_candidate_changes(states, failure, names))
     newest = max((change.transition.latest for change in changes), default=0.0)
     for change in changes:
         transition = change.transition
@@ -131,9 +136,9 @@ def _without_parents(candidates: Mapping[tuple[str, Key], _Candidate]) -> Iterat
             yield candidate
 
 
-def possible_repair(states: Mapping[str, NodeChanges], failure: Failure) -> Change | None:
+def possible_repair(states: Mapping[str, NodeChanges], failure: Failure, names: NodeNames) -> Change | None:
     """Return the newest change after the last failure that concerns the object, or that undoes an earlier change."""
-    changes = [change for change in cluster_changes(states) if _is_in_scope(change, failure)]
+    changes = [change for change in cluster_changes(states) if _is_in_scope(change, failure, names)]
     # A change whose time is known only roughly may have come before the failure.
     later = [change for change in changes if 0 < failure.last_failed_at < change.transition.earliest]
     earlier = {change.transition.key for change in changes if change.transition.latest <= failure.last_failed_at}
@@ -144,8 +149,10 @@ def possible_repair(states: Mapping[str, NodeChanges], failure: Failure) -> Chan
     return None
 
 
-def _is_in_scope(change: Change, failure: Failure) -> bool:
+def _is_in_scope(change: Change, failure: Failure, names: NodeNames) -> bool:
     key = change.transition.key
+    if (own := _NODE_FILE.fullmatch(key.name)) and not _mentions(failure.errors, key.name):
+        return names.in_inventory(own["node"]) in failure.nodes
     is_other_guest = key.kind is ItemKind.GUEST and key.name != failure.name
     return change.node in ("", *failure.nodes) and not is_other_guest
 
@@ -154,11 +161,11 @@ def _has_former_value(suspect: Change | Difference) -> bool:
     return isinstance(suspect, Change) and bool(suspect.transition.origin)
 
 
-def _candidate_changes(states: Mapping[str, NodeChanges], failure: Failure) -> Iterator[Change]:
+def _candidate_changes(states: Mapping[str, NodeChanges], failure: Failure, names: NodeNames) -> Iterator[Change]:
     """Yield the changes before the first failure, newest first, except those that were undone or undo another."""
     series: dict[tuple[str, Key], list[Change]] = {}
     for change in cluster_changes(states):
-        if _is_in_scope(change, failure):
+        if _is_in_scope(change, failure, names):
             series.setdefault((change.node, change.transition.key), []).append(change)
     for changes in series.values():
         present = changes[0].transition.after

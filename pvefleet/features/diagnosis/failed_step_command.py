@@ -164,7 +164,8 @@ class _Collector:
         return [line for outcome in outcomes for line in outcome.value or ()]
 
     def _with_suspects(self, known: StepFailure, failure: Failure, first_task_ended_at: float) -> StepFailure:
-        states = node_states(self.observe(frozenset({CHANGES})))
+        cluster = self.observe(frozenset({CHANGES}))
+        states = node_states(cluster)
         if missing := [node for node in failure.nodes or self.scheduler.context.nodes if node not in states]:
             known = replace(known, unread=f"the changes on {listed(missing)} could not be read")
         nodes = [node for node in failure.nodes or states if node in states]
@@ -175,5 +176,5 @@ class _Collector:
         failure = replace(failure, nodes=tuple(nodes), first_failed_at=min(first_failed_at, first_task_ended_at or now))
         # Each node of a migration is compared with the other one too, because the cluster may have no third node.
         siblings = [node for node in states if node != nodes[0]]
-        lines = suspect_lines(suspects(states, failure, siblings), now)
+        lines = suspect_lines(suspects(states, failure, siblings, cluster.names), now)
         return replace(known, suspects=tuple(line[:_MAX_LINE] for line in lines))

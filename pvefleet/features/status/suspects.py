@@ -64,13 +64,14 @@ def with_suspect_evidence(cluster: Cluster, findings: Sequence[Finding]) -> tupl
     now = max((state.now for state in states.values()), default=0.0)
     for position, failure in failures.items():
         finding = findings[position]
-        if finding.investigation and (repair := possible_repair(states, failure)):
+        if finding.investigation and (repair := possible_repair(states, failure, cluster.names)):
             line = f"changed since the last failure, so another attempt may succeed: {describe(repair).item}"
             result[position] = replace(finding, evidence=(line, *finding.evidence), is_investigated=True)
             continue
         alike = {node for other in failures.values() if other.kind is failure.kind for node in other.nodes}
         quoted = tuple(_target_errors(cluster, failure))
-        found = suspects(states, replace(failure, errors=(*failure.errors, *quoted)), states.keys() - alike)
+        with_quotes = replace(failure, errors=(*failure.errors, *quoted))
+        found = suspects(states, with_quotes, states.keys() - alike, cluster.names)
         new = [suspect for suspect in found if suspect not in shown]
         shown += new
         lines = (*quoted, *suspect_lines(new, now))

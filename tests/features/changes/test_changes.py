@@ -11,9 +11,11 @@ from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.features.changes.describe import Description, describe
 from pvefleet.features.changes.differences import cluster_changes, differences
 from pvefleet.features.changes.suspects import suspects
+from pvefleet.model.names import NodeNames
 from tests.support.node_tree import DAY, NodeTree
 
 LOCAL, THIN = "dir: local\n\tpath /var/lib/vz\n", "lvmthin: local-lvm\n\tthinpool data\n"
+NAMES = NodeNames({}, {})
 
 
 @pytest.fixture
@@ -82,8 +84,9 @@ def test_bridge_that_differs_from_the_other_nodes_is_the_suspect_of_a_vm_on_it(n
         nodes[name].write("/etc/network/interfaces", f"{text}\tbridge-vlan-aware yes\n")
     nodes["pve02"].write("/etc/unrelated.conf", "x\n")
     states = {name: node.state() for name, node in nodes.items()}
+    failure = Failure(ObjectKind.VM, "104", ("pve02",), uses=("vmbr0",))
 
-    (suspect,) = suspects(states, Failure(ObjectKind.VM, "104", ("pve02",), uses=("vmbr0",)), ("pve01", "pve03"))
+    (suspect,) = suspects(states, failure, ("pve01", "pve03"), NAMES)
 
     assert describe(suspect) == Description(
         "/etc/network/interfaces", "differs from pve01, pve03", ("-  bridge-vlan-aware yes",)
@@ -98,7 +101,19 @@ def test_change_after_the_first_failure_is_no_suspect(nodes):
 
     def suspects_if_failed_at(at: float) -> list[str]:
         failure = Failure(ObjectKind.SERVICE, "pveproxy", ("pve01",), first_failed_at=at)
-        return [describe(suspect).item for suspect in suspects(states, failure, ())]
+        return [describe(suspect).item for suspect in suspects(states, failure, (), NAMES)]
 
     assert suspects_if_failed_at(time.time() + 60)[0] == "/etc/default/pveproxy"
     assert "/etc/default/pveproxy" not in suspects_if_failed_at(time.time() - 60)
+
+
+def test_tls_key_of_the_failing_node_is_a_suspect_although_hosts_toml_has_another_name_for_the_node(nodes):
+    node = nodes["pve01"]
+    node.record()
+    for name in nodes:
+        node.write_shared(f"nodes/{name}/pve-ssl.key", "new\n")
+    failure, names = Failure(ObjectKind.SERVICE, "pveproxy", ("a",)), NodeNames({"a": "pve01"}, {"pve01": "a"})
+
+    found = suspects({"a": node.state()}, failure, (), names)
+
+    assert [describe(suspect).item for suspect in found] == ["/etc/pve/nodes/pve01/pve-ssl.key"]

@@ -357,3 +357,29 @@ def test_a_stopped_scheduler_is_reported_only_if_it_is_also_disabled() -> None:
 
     world["pve02"].disabled_units.add("pvescheduler")
     assert [finding.affected for finding in cluster_status(fleet(world)).findings] == [("pvescheduler",)]
+
+
+@pytest.mark.parametrize(
+    ("path", "error", "is_suspect"),
+    [
+        ("pve02/pve-ssl.key", "failed", True),
+        ("pve03/pve-ssl.key", "failed", False),
+        ("pve03/config", "failed", False),
+        ("pve03/pve-ssl.pem", "cannot read /etc/pve/nodes/pve03/pve-ssl.pem", True),
+        ("pve03/ssh_known_hosts", "failed", True),
+    ],
+)
+def test_a_file_of_another_node_is_a_suspect_only_if_the_failing_node_reads_it(
+    path: str, error: str, is_suspect: bool
+) -> None:
+    world = fail_pvestatd(error)
+    world["pve02"].transitions.clear()
+    change(world, f"/etc/pve/nodes/{path}", "one", "two")
+
+    assert [path in item for item in suspect_items(world)] == [True] * is_suspect
+
+
+def test_a_new_tls_key_of_another_node_is_no_possible_repair(upgraded: World) -> None:
+    change(upgraded, "/etc/pve/nodes/pve03/pve-ssl.key", "one", "two", age=20)
+
+    assert "cluster.changes" in screen(upgraded)[1]
