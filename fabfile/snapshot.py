@@ -80,7 +80,7 @@ def create(c, guests, name, label="", description="", ram=False, only_running=Fa
 
 
 @fleet(
-    procedure="snapshots.delete_and_prune:DeleteSnapshots",
+    procedure="snapshots.delete:DeleteSnapshots",
     needs="quorum",
     single_node=True,
     positional=("guests", "name"),
@@ -105,7 +105,7 @@ def delete(c, guests, name, wait="600"):
 
 
 @fleet(
-    procedure="snapshots.delete_and_prune:PruneSnapshots",
+    procedure="snapshots.prune:PruneSnapshots",
     single_node=True,
     scheduled=True,
     asks_to_apply=True,

@@ -6,8 +6,9 @@ from dataclasses import replace
 
 from pvefleet.features.snapshots.apply import ApplySnapshots
 from pvefleet.features.snapshots.create import CreateSnapshots
-from pvefleet.features.snapshots.delete_and_prune import DeleteSnapshots, PruneSnapshots
+from pvefleet.features.snapshots.delete import DeleteSnapshots
 from pvefleet.features.snapshots.delete_checks import Series
+from pvefleet.features.snapshots.prune import PruneSnapshots
 from pvefleet.features.snapshots.retention import Keep
 from pvefleet.features.snapshots.rollback import RollbackGuest
 from pvefleet.features.snapshots.unlock import UnlockGuest

@@ -20,7 +20,7 @@ from pvefleet.features.corosync.refresh_node import RefreshNode
 from pvefleet.features.corosync.set_totem import SetTotem
 from pvefleet.features.corosync.test_link import TestLink as LinkTest
 from pvefleet.features.migration.ha_migrate import MigrateGuest
-from pvefleet.features.snapshots.delete_and_prune import PruneSnapshots
+from pvefleet.features.snapshots.prune import PruneSnapshots
 from pvefleet.features.snapshots.retention import Keep
 from pvefleet.features.snapshots.rollback import RollbackGuest
 from pvefleet.features.snapshots.unlock import UnlockGuest

@@ -23,7 +23,7 @@ from pvefleet.features.maintenance.drain_node import Drain
 from pvefleet.features.maintenance.shutdown_node import Shutdown
 from pvefleet.features.migration.ha_migrate import MigrateGuest
 from pvefleet.features.migration.migrate_and_failback import Migrate
-from pvefleet.features.snapshots.delete_and_prune import DeleteSnapshots
+from pvefleet.features.snapshots.delete import DeleteSnapshots
 from pvefleet.features.snapshots.rollback import RollbackGuest
 from pvefleet.model.verdict import unmet
 from tests.support.drain_stage import make_drain_world

@@ -28,10 +28,11 @@ from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.features.guests.ceph_pools import full_pool_findings
 from pvefleet.features.guests.storages import guests_on_full_storage
 from pvefleet.features.guests.thin_pools import disk_writes, unwritable_pools_of
-from pvefleet.features.snapshots import create, delete_and_prune
+from pvefleet.features.snapshots import create
 from pvefleet.features.snapshots.create import CreateSnapshots
-from pvefleet.features.snapshots.delete_and_prune import PruneSnapshots
+from pvefleet.features.snapshots.deletion import Premise as PlannedDeletions
 from pvefleet.features.snapshots.naming import label_of
+from pvefleet.features.snapshots.prune import PruneSnapshots
 from pvefleet.features.snapshots.saved_ram import ram_replication_blockers, saved_memory
 from pvefleet.features.snapshots.snapshot_guests import why_snapshots_unknown
 from pvefleet.model.cluster import Cluster
@@ -47,7 +48,7 @@ class Premise:
     """
 
     taken: create.Premise
-    pruned: delete_and_prune.Premise
+    pruned: PlannedDeletions
     held: tuple[tuple[int, str], ...] = field(default=(), compare=False)
 
 

@@ -16,9 +16,10 @@ from pvefleet.features.guests.steps.guest_lanes import Limits
 from pvefleet.features.guests.unlock import RemoveLock
 from pvefleet.features.snapshots.apply import ApplySnapshots
 from pvefleet.features.snapshots.create import CreateSnapshots
-from pvefleet.features.snapshots.delete_and_prune import DeleteSnapshots, PruneSnapshots
+from pvefleet.features.snapshots.delete import DeleteSnapshots
 from pvefleet.features.snapshots.delete_checks import Series
 from pvefleet.features.snapshots.naming import AUTO, check_name, generate_name
+from pvefleet.features.snapshots.prune import PruneSnapshots
 from pvefleet.features.snapshots.retention import Keep
 from pvefleet.features.snapshots.rollback import RollbackGuest
 from pvefleet.features.snapshots.unlock import UnlockGuest

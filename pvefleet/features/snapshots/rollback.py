@@ -61,7 +61,8 @@ from pvefleet.features.ha import crm_commands, release_guests
 from pvefleet.features.ha.release_guests import ResourceInError
 from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.snapshots import references
-from pvefleet.features.snapshots.delete_and_prune import (
+from pvefleet.features.snapshots.delete_checks import removal_findings, why_job_cannot_run
+from pvefleet.features.snapshots.delete_steps import (
     GuestDeletions,
     JobToRun,
     deletion_steps,
@@ -69,7 +70,6 @@ from pvefleet.features.snapshots.delete_and_prune import (
     plan_deletions,
     replication_step,
 )
-from pvefleet.features.snapshots.delete_checks import removal_findings, why_job_cannot_run
 from pvefleet.features.snapshots.listing import taken_at
 from pvefleet.features.snapshots.prerequisites import deletion_obstacles, rollback_obstacles
 from pvefleet.features.snapshots.rollback_checks import (

@@ -13,8 +13,9 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import PlanReport
 from pvefleet.features.snapshots.apply import ApplySnapshots
 from pvefleet.features.snapshots.create import CreateSnapshots
-from pvefleet.features.snapshots.delete_and_prune import DeleteSnapshots, PruneSnapshots
+from pvefleet.features.snapshots.delete import DeleteSnapshots
 from pvefleet.features.snapshots.delete_checks import Series
+from pvefleet.features.snapshots.prune import PruneSnapshots
 from pvefleet.features.snapshots.retention import Keep
 from pvefleet.features.snapshots.rollback import RollbackGuest
 from tests.support import restore_plans

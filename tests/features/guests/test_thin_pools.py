@@ -18,8 +18,9 @@ from pvefleet.features.maintenance.drain_node import Drain
 from pvefleet.features.migration.migrate_and_failback import Migrate
 from pvefleet.features.snapshots.apply import ApplySnapshots
 from pvefleet.features.snapshots.create import CreateSnapshots
-from pvefleet.features.snapshots.delete_and_prune import DeleteSnapshots, PruneSnapshots
+from pvefleet.features.snapshots.delete import DeleteSnapshots
 from pvefleet.features.snapshots.delete_checks import Series
+from pvefleet.features.snapshots.prune import PruneSnapshots
 from pvefleet.features.snapshots.retention import Keep
 from pvefleet.features.snapshots.rollback import RollbackGuest
 from pvefleet.features.status.command import cluster_status

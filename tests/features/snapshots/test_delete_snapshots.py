@@ -13,9 +13,10 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
-from pvefleet.features.snapshots.delete_and_prune import DeleteSnapshots, PruneSnapshots
+from pvefleet.features.snapshots.delete import DeleteSnapshots
 from pvefleet.features.snapshots.delete_checks import Series
 from pvefleet.features.snapshots.node_tasks import queue_deletion
+from pvefleet.features.snapshots.prune import PruneSnapshots
 from pvefleet.features.snapshots.retention import Keep
 from tests.core.findings.change_cases.guests import add_job_with_replica, lose_disk, with_snapshots
 from tests.support.in_memory.process import Killed, Process

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.engine import planning
-from pvefleet.features.snapshots.delete_and_prune import PruneSnapshots
+from pvefleet.features.snapshots.prune import PruneSnapshots
 from pvefleet.features.snapshots.retention import Keep
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage

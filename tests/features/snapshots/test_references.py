@@ -14,7 +14,7 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.features.snapshots.apply import ApplySnapshots
 from pvefleet.features.snapshots.create import CreateSnapshots
-from pvefleet.features.snapshots.delete_and_prune import DeleteSnapshots
+from pvefleet.features.snapshots.delete import DeleteSnapshots
 from pvefleet.features.snapshots.delete_checks import Series
 from pvefleet.features.snapshots.retention import Keep
 from tests.support.fixes import fix_problem

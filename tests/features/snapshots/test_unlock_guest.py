@@ -13,7 +13,7 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import PlanReport, RunState
 from pvefleet.features.snapshots.create import CreateSnapshots
-from pvefleet.features.snapshots.delete_and_prune import DeleteSnapshots
+from pvefleet.features.snapshots.delete import DeleteSnapshots
 from pvefleet.features.snapshots.rollback import RollbackGuest
 from pvefleet.features.snapshots.unlock import UnlockGuest
 from tests.support.in_memory.node import NOW

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pvefleet.features.snapshots.apply import ApplySnapshots
 from pvefleet.features.snapshots.create import CreateSnapshots
-from pvefleet.features.snapshots.delete_and_prune import PruneSnapshots
 from pvefleet.features.snapshots.delete_checks import Series
+from pvefleet.features.snapshots.prune import PruneSnapshots
 from pvefleet.features.snapshots.retention import Keep
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage

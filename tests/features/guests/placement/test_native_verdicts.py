@@ -20,7 +20,7 @@ from pvefleet.features.guests.placement.replica_fit import replica_fit_findings
 from pvefleet.features.guests.placement.storage_map import StorageMap
 from pvefleet.features.migration.migrate_and_failback import Migrate
 from pvefleet.features.snapshots.create import CreateSnapshots
-from pvefleet.features.snapshots.delete_and_prune import plan_deletions
+from pvefleet.features.snapshots.delete_steps import plan_deletions
 from pvefleet.features.snapshots.rollback import RollbackGuest
 from pvefleet.features.snapshots.rollback_checks import require_snapshot, rollback_findings
 from pvefleet.model.guests.guest import Guest
