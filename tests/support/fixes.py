@@ -18,7 +18,7 @@ _PROGRAMS = frozenset(
     "ethtool lsblk "
     "ethtool pve-firewall lsblk smartctl "
     "ha-manager hostnamectl ifreload ip journalctl ls lvs lxc-stop mkdir mv nano nc pct ping ps pvecm pvenode pvesm "
-    "pkill test "
+    "pkill test timeout "
     "iscsiadm mdadm multipath smartctl "
     "diff dkms mount proxmox-boot-tool pve-network-interface-pinning touch update-grub update-initramfs "
     "modprobe pvesr pvesh qm rm scp sleep ssh ssh-copy-id ssh-keygen systemctl uptime vzdump zfs zpool".split()

@@ -154,6 +154,9 @@ COROSYNC_UNRESPONSIVE = Kind(
 
 STARTALL_WORKER = "'^task .*:startall:'"
 """The quoted pattern of the worker process. pvesh ignores its failure, so pve-guests.service still stops the guests."""
+_STARTALL_IS_OVER = f"pkill -f {STARTALL_WORKER} || systemctl -q is-active pve-guests"
+END_STARTALL = f'timeout 600 sh -c "until {_STARTALL_IS_OVER}; do sleep 1; done"'
+"""The task does not exist while the unit is queued behind pveproxy, or sleeps for ``startall-onboot-delay``."""
 
 QUORUM_STARTS_SECOND_INSTANCE = Kind(
     "QUO-E-0007",
@@ -161,10 +164,11 @@ QUORUM_STARTS_SECOND_INSTANCE = Kind(
     "The node has booted without quorum. Its startall task is waiting, and starts the onboot guests in the node's own "
     "copy of /etc/pve as soon as the node has quorum. One of these guests runs on another node, no longer belongs "
     "to this node, or was taken over by a standby cluster.",
+    remark("The task may not begin until a few minutes after the boot"),
     remark("Ending the task leaves all onboot guests of {subject} stopped. Start those that it still owns afterwards"),
     native_step(
-        "End the startall task on {subject}, and then repeat the command",
-        f"pkill -f {STARTALL_WORKER}",
+        "End the startall task on {subject} as soon as it has begun, and then repeat the command",
+        END_STARTALL,
         node="{subject}",
     ),
 )

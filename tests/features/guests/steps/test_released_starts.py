@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.core.findings.quorum import END_STARTALL
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.poller import Poller
@@ -34,7 +35,7 @@ from tests.support.standby import two_clusters
 pytestmark = pytest.mark.slow
 
 RUN = "20261121-032104-0001"
-END_TASK = f"on {NODE}: pkill -f '^task .*:startall:'"
+END_TASK = f"on {NODE}: {END_STARTALL}"
 FORCE = SetExpectedVotes(1, (("pve02", "unplugged"), ("pve03", "unplugged")))
 
 

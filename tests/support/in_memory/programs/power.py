@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import shlex
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
 from lab.pve.cfs import CommandError
 from lab.pve.ha.lrm import WAIT
+from pvefleet.core.findings.quorum import END_STARTALL
 from tests.support.in_memory import invariants
 from tests.support.in_memory.call import Call, Work
 from tests.support.in_memory.node import COROSYNC, LRM, PMXCFS, QDEVICE, SERVICES, STARTALL
@@ -100,11 +102,23 @@ def _is_ha_managed(world: World, vmid: int) -> bool:
 
 
 def pkill(call: Call) -> str | None:
-    """End the ``startall`` task. The node's onboot guests then have a failed start."""
+    """End the ``startall`` task."""
     if call.argv[1:] != ["-f", "^task .*:startall:"]:
         return None
     if not call.node.is_startall_pending:
         raise CommandError("", 1)
+    return _end_startall(call)
+
+
+def timeout(call: Call) -> str | None:
+    """Wait for the ``startall`` task and end it."""
+    if call.argv != shlex.split(END_STARTALL):
+        return None
+    return _end_startall(call) if call.node.is_startall_pending else ""
+
+
+def _end_startall(call: Call) -> str:
+    """Leave the node's onboot guests with a failed start."""
     call.node.is_startall_pending = False
     call.node.failed_starts |= dict.fromkeys(_onboot_guests(call.world, call.name), "received interrupt")
     return ""
