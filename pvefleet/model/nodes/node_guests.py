@@ -12,6 +12,7 @@ from pvefleet.facts.backup.takeovers import TAKEOVERS, Takeover
 from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS, ConfigFile
 from pvefleet.facts.guests.held import HELD_GUESTS, HeldGuest
+from pvefleet.facts.guests.last_samples import LAST_SAMPLES, LastSample
 from pvefleet.facts.guests.listing import GUESTS, GuestProcesses, LocalGuests
 from pvefleet.facts.guests.machine_states import MACHINE_STATES, MachineStates
 from pvefleet.facts.guests.marks import GUEST_MARKS, MarkedGuest
@@ -55,6 +56,11 @@ class NodeGuests(NodeFacts):
     def guest_states(self) -> Seen[MachineStates]:
         """The state of each VM according to QEMU, and how the starts at boot have gone."""
         return self[MACHINE_STATES]
+
+    @property
+    def last_samples(self) -> Seen[tuple[LastSample, ...]]:
+        """The last statistics that the node has received of each guest in the cluster."""
+        return self[LAST_SAMPLES]
 
     @property
     def pending_imports(self) -> Seen[tuple[PendingImport, ...]] | None:

@@ -27,6 +27,7 @@ from tests.support.in_memory.state.ceph import CephDaemons
 from tests.support.in_memory.state.certificates import Certificates
 from tests.support.in_memory.state.default_answers import DefaultAnswers
 from tests.support.in_memory.state.default_usage import DefaultUsage
+from tests.support.in_memory.state.guest_statistics import GuestStatistics
 from tests.support.in_memory.state.guests import Copy, Guests
 from tests.support.in_memory.state.ha import Ha
 from tests.support.in_memory.state.membership import Membership
@@ -51,6 +52,7 @@ class World(
     Certificates,
     DefaultAnswers,
     DefaultUsage,
+    GuestStatistics,
 ):
     """A healthy cluster of the nodes *names*, or of *count* nodes from pve01 upwards. *storages* is storage.cfg."""
 
