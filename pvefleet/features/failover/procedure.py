@@ -26,6 +26,7 @@ from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Revert, Step
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.demand import ask
+from pvefleet.facts.guests.last_samples import LAST_SAMPLES
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA
@@ -124,6 +125,7 @@ class Failover(Procedure[Premise]):
         next_task="cluster.status",
     )
     reads = REPLICA_READS | owed.READS | {HA, EVIDENCE, REPLICATION_CONFIG, ROOM, TASKS, MENTIONS, BLACK_BOX}
+    reads |= {LAST_SAMPLES}
 
     wish: FailoverOptions
     off: tuple[tuple[str, str], ...] = ()

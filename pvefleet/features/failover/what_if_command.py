@@ -6,6 +6,7 @@ from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import UsageError
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.last_samples import LAST_SAMPLES
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.guests.room import ROOM
@@ -30,7 +31,7 @@ def run_what_if(fleet: Fleet, *, lost: str, drain: str, rule: str, request: Rule
     elif request != RuleRequest():
         raise UsageError("rule options require --add-rule", hint="pass --add-rule NAME, or omit the rule options")
     scenario = Scenario(_split_names(lost), _split_names(drain), rule, request)
-    more = (REPLICATION, ZFS, BLACK_BOX) if lost else (REPLICATION_CONFIG,)
+    more = (REPLICATION, ZFS, BLACK_BOX, LAST_SAMPLES) if lost else (REPLICATION_CONFIG,)
     cluster = fleet.facts(HA, GUESTS, GUEST_CONFIGS, ROOM, TRANSFER_NETWORKS, NEIGHBORS, *more)
     return simulate_scenario(cluster, scenario, forecast_failover)
 

@@ -23,6 +23,7 @@ from pvefleet.core.storage.types import is_sharing_unknown
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
+from pvefleet.facts.guests.last_samples import LAST_SAMPLES
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
@@ -70,7 +71,7 @@ from pvefleet.model.quorum.timers import cluster_timers
 from pvefleet.model.replicas.jobs import ReplicationView, cluster_time, effective_target
 
 DRILL_SECTIONS = (
-    *(GUESTS, GUEST_CONFIGS, REPLICATION, HA, BLACK_BOX),
+    *(GUESTS, GUEST_CONFIGS, REPLICATION, HA, BLACK_BOX, LAST_SAMPLES),
     *(ZFS, ROOM, BACKUPS, RESTORE_TESTS, TRANSFER_NETWORKS, NEIGHBORS),
 )
 

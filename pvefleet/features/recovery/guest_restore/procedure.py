@@ -23,6 +23,7 @@ from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.backup.takeovers import TAKEOVERS
+from pvefleet.facts.guests.last_samples import LAST_SAMPLES
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.guests.tasks import GUEST_TASKS
@@ -103,7 +104,7 @@ class RestoreGuests(Procedure[Premise]):
         source, starts = self.options.source, self.options.start is not Start.NONE
         held: Reads = frozenset({HELD_VOLUMES} if self.options.held else ())
         compared = Reads() if self.options.as_id else compare.VOLUME_READS | (Reads() if source else standby.READS)
-        last_states: Reads = frozenset({BLACK_BOX, HA} if self.stranded else ())
+        last_states: Reads = frozenset({BLACK_BOX, HA, LAST_SAMPLES} if self.stranded else ())
         return _READS | held | compared | last_states | ({OtherCluster(source.source)} if source and starts else set())
 
     @property
