@@ -17,7 +17,9 @@ from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.guests.owed import held_guests
+from pvefleet.model.guests.sampled_states import sampled_states
 from pvefleet.model.nodes.black_box import STALE_SECONDS, last_seen_at, last_seen_guests
+from pvefleet.model.quorum.departure import left_membership_at
 
 
 class StartPolicy(StrEnum):
@@ -26,19 +28,31 @@ class StartPolicy(StrEnum):
     ONBOOT = "onboot"
     """The guests that would have started with their node."""
     WAS_RUNNING = "was-running"
-    """The guests that the black box last saw running. ``onboot`` decides for a guest that it does not list."""
+    """The guests that are known to have been running. ``onboot`` decides for a guest whose state is unknown."""
     UNLESS_STOPPED = "unless-stopped"
-    """The same, but a guest that the black box does not list is assumed to have been running."""
+    """The same, but a guest whose state is unknown is assumed to have been running."""
     ALL = "all"
     NONE = "none"
 
 
 DEFAULT_START = StartPolicy.UNLESS_STOPPED
+_NOTICE_SECONDS = 5
+"""About how long the other nodes take to notice a failure."""
 
 
 @cached_per_facts
 def known_states(cluster: Cluster, lost: str) -> Mapping[int, bool]:
-    """Return whether each guest was running on the node *lost*, for the guests whose state the black box has.
+    """Return whether each guest was running on the node *lost*, for the guests whose state is known.
+
+    The black box decides. For the other guests, the statistics of Proxmox VE do.
+    """
+    left_at = left_membership_at(cluster, lost)
+    sampled = {} if left_at is None else sampled_states(cluster, lost, left_at)
+    return sampled | _recorded_states(cluster, lost)
+
+
+def _recorded_states(cluster: Cluster, lost: str) -> dict[int, bool]:
+    """Return the states that the black box has.
 
     If the node outlived its record for long, a guest that was stopped then may have been started since.
     """
@@ -62,7 +76,8 @@ def forecast_states(cluster: Cluster, node: str) -> Mapping[int, bool]:
     if responding is None:
         return known_states(cluster, node)
     if responding.agent is None:
-        return {}
+        clocks = [machine.clock for machine in cluster.machines.values()]
+        return sampled_states(cluster, node, max(clocks) + _NOTICE_SECONDS) if clocks else {}
     guests = (guest for guest in cluster.guests if guest.node == node)
     return {guest.vmid: guest.state is not GuestState.STOPPED for guest in guests}
 
@@ -83,11 +98,9 @@ def start_notes(
     cluster: Cluster, policy: StartPolicy, lost: str, guests: Sequence[Relocated], *, selector: str, now: float
 ) -> Iterator[str]:
     """Yield the lines of a plan that say what the starts rest on, and why and until when other guests stay stopped."""
-    states, recorded = known_states(cluster, lost), last_seen_at(cluster, lost)
-    if policy in (StartPolicy.WAS_RUNNING, StartPolicy.UNLESS_STOPPED) and recorded is not None:
-        yield f"guests start by a black box record that is {span(max(0.0, now - recorded))} old"
-    elif policy is StartPolicy.WAS_RUNNING:
-        yield f"no black box record of {lost} was read; using onboot instead"
+    states = known_states(cluster, lost)
+    if policy in (StartPolicy.WAS_RUNNING, StartPolicy.UNLESS_STOPPED):
+        yield from _source_notes(cluster, policy, lost, [guest for guest in guests if not guest.ha], now)
     if policy is StartPolicy.UNLESS_STOPPED:
         assumed = [guest for guest in guests if guest.start and not guest.ha and guest.vmid not in states]
         yield from _assumption_notes(assumed, selector, is_only_guest=len(guests) == 1)
@@ -105,6 +118,24 @@ def start_notes(
 def all_labels(guests: Mapping[int, str]) -> str:
     """Name every one of the *guests*, which has their types by VMID."""
     return ", ".join(f"{TYPE_LABELS[kind]} {vmid}" for vmid, kind in sorted(guests.items()))
+
+
+def _source_notes(
+    cluster: Cluster, policy: StartPolicy, lost: str, guests: Sequence[Relocated], now: float
+) -> Iterator[str]:
+    """Yield where the last states of the *guests* come from."""
+    states, recorded = known_states(cluster, lost), last_seen_at(cluster, lost)
+    sampled = states.keys() - _recorded_states(cluster, lost).keys()
+    by_statistics = [guest for guest in guests if guest.vmid in sampled]
+    if recorded is not None:
+        yield f"guests start by a black box record that is {span(max(0.0, now - recorded))} old"
+    yield from impact_line("last state known from Proxmox VE's statistics", by_statistics)
+    if recorded is None and policy is StartPolicy.WAS_RUNNING:
+        if by_statistics:
+            unknown = (guest for guest in guests if guest.vmid not in states)
+            yield from impact_line("last state unknown; using onboot instead", unknown)
+        else:
+            yield f"no black box record of {lost} was read; using onboot instead"
 
 
 def _assumption_notes(assumed: Sequence[Relocated], selector: str, *, is_only_guest: bool) -> Iterator[str]:
