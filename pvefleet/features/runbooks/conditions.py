@@ -14,20 +14,16 @@ from pvefleet.facts.host.services import UNITS
 from pvefleet.facts.storage.separate_storages import STATUS_COMMAND
 from pvefleet.features.runbooks.checks import shell_test
 from pvefleet.features.runbooks.filled import Check, Condition, NativeCommand
+from pvefleet.features.runbooks.questions import with_outage_question
 from pvefleet.features.runbooks.values import GuestValue, JobValue, NodeValue, VolumeValue
 from pvefleet.model.ceph.health import HEALTHY_PG_STATES
-from pvefleet.model.cluster import Cluster
-from pvefleet.model.services import ServiceState
 
 _Value = TypeVar("_Value", NodeValue, GuestValue, JobValue, VolumeValue)
 _Nodes = NodeValue | Iterable[NodeValue]
 _Guests = GuestValue | Iterable[GuestValue]
 
-_QUORATE = "corosync-quorumtool -s | grep -q '^Quorate: *Yes'"
-_NOT_QUORATE = _QUORATE.replace("Yes", "No")
 _MEMBERS = "corosync-quorumtool -l"
 _DATASETS = "zfs list -H -o name"
-_WRITABLE = "timeout 5 stat -c %A /etc/pve/local | grep -q ^lrw"
 _OSDS_CAN_STOP = "cat /var/lib/ceph/osd/*/whoami 2>/dev/null | xargs -r timeout 20 ceph osd ok-to-stop"
 # One call for each directory: Ceph exits 0 if any of the names is unknown, as that of a removed monitor is.
 _MONITORS_CAN_STOP = "ls /var/lib/ceph/mon 2>/dev/null | cut -d - -f 2- | xargs -r -n 1 timeout 20 ceph mon ok-to-stop"
@@ -38,12 +34,6 @@ _CLEAN_PGS = rf"[0-9]+ active\+clean(\+({'|'.join(sorted(HEALTHY_PG_STATES - {'a
 _INACTIVE_PGS = ("stale", "down", "incomplete", "peered", "peering", "activating", "unknown", "unfound")
 _STATUS = "corosync-quorumtool -s"
 _LINKS = Check("corosync-cfgtool -s", (("connected",),), ("disconnected",))
-
-_SERVICE_STATES = {
-    "active": (ServiceState.RUNNING,),
-    "inactive": (ServiceState.STOPPED, ServiceState.FAILED),
-    "down": (ServiceState.STOPPED, ServiceState.FAILED, ServiceState.RESTARTING),
-}
 
 _NEWEST_INITRD = "ls -v /boot/vmlinuz-* | sed -n '$s/vmlinuz/initrd.img/p' | xargs -r test -s"
 _ESPS = Check(
@@ -89,14 +79,14 @@ class Conditions:
         )
         for node in _each(nodes):
             if node.standalone:
-                yield self._on(node, _("/etc/pve is writable on {node}"), writable, test=_WRITABLE)
+                yield self._on(node, _("/etc/pve is writable on {node}"), writable, ask=("writable",))
             else:
-                yield self._on(node, _("{node} has quorum"), quorate, writable, test=f"{_QUORATE} && {_WRITABLE}")
+                yield self._on(node, _("{node} has quorum"), quorate, writable, ask=("quorum",))
 
     def no_quorum(self, nodes: _Nodes) -> Iterator[Condition]:
         """Require that corosync on each node reports no quorum."""
         for node in _each(nodes):
-            yield self._on(node, _("{node} has no quorum"), Check(_STATUS, (("Quorate: No",),)), test=_NOT_QUORATE)
+            yield self._on(node, _("{node} has no quorum"), Check(_STATUS, (("Quorate: No",),)), ask=("no_quorum",))
 
     def active(self, nodes: _Nodes, unit: str) -> Iterator[Condition]:
         """Require that the systemd *unit* is running on each node."""
@@ -121,7 +111,7 @@ class Conditions:
             if node.standalone:
                 yield from self.quorum(node)
             else:
-                yield self._on(node, _("all corosync links of {node} are connected"), _LINKS)
+                yield self._on(node, _("all corosync links of {node} are connected"), _LINKS, ask=("linked",))
 
     def member(self, nodes: _Nodes, by: NodeValue | None = None) -> Iterator[Condition]:
         """Require that each node is in the corosync membership of *by*, which defaults to the node's peer."""
@@ -131,17 +121,15 @@ class Conditions:
                 yield from self.quorum(node)
             else:
                 viewer, check = by or node.peer, Check(_MEMBERS, ((node.pve,),))
-                yield self._on(viewer, words, check, test=_membership_test(node), node=node, by=viewer)
+                yield self._on(viewer, words, check, ask=("member", node.pve), node=node, by=viewer)
 
     def gone(self, nodes: _Nodes, by: NodeValue | None = None) -> Iterator[Condition]:
         """Require that *by*, by default the node's peer, lists its members and that the node is not among them."""
         words = _("{node} is not in the corosync membership of {by}")
         for node in _each(nodes):
             viewer = by or node.peer
-            test = f"{_membership_test(viewer)} && ! {_membership_test(node)}"
-            yield self._on(
-                viewer, words, Check(_MEMBERS, ((viewer.pve,),), (node.pve,)), test=test, node=node, by=viewer
-            )
+            check = Check(_MEMBERS, ((viewer.pve,),), (node.pve,))
+            yield self._on(viewer, words, check, ask=("gone", node.pve), node=node, by=viewer)
 
     def runs(self, guests: _Guests, on: NodeValue | None = None) -> Iterator[Condition]:
         """Require that each guest is running on the node *on*, which defaults to the guest's own node."""
@@ -162,33 +150,37 @@ class Conditions:
         """Require that the node *on* owns the configuration of at least one guest, according to its peer."""
         guests, words = _each(guests), _("one of these guests is on {node}: {guests}")
         check = Check(_list_configs(on), (tuple(f"{guest.id}.conf" for guest in guests),))
-        test = f"{check.command} >/dev/null || exit 125; {shell_test(check)}" if guests else "false"
-        yield self._on(on.peer, words, check, test=test, node=on, guests=listed(guests))
+        question = ("any_located", on.pve, *map(str, guests))
+        yield self._on(on.peer, words, check, ask=question, node=on, guests=listed(guests))
 
     def moved_off(self, guests: _Guests, node: NodeValue) -> Iterator[Condition]:
         """Require that *node* owns the configuration of none of the guests, according to its peer."""
         if guests := _each(guests):
             check = Check(_list_configs(node), lacks=tuple(f"{guest.id}.conf" for guest in guests))
-            words = _("these guests have left {node}: {guests}")
-            yield self._on(node.peer, words, check, node=node, guests=listed(guests))
+            words, question = _("these guests have left {node}: {guests}"), ("moved_off", node.pve, *map(str, guests))
+            yield self._on(node.peer, words, check, ask=question, node=node, guests=listed(guests))
 
     def replication_disabled(self, jobs: JobValue | Iterable[JobValue], by: NodeValue) -> Iterator[Condition]:
         """Require that *by* lists none of the replication jobs as enabled."""
         if ids := [job.id for job in _each(jobs)]:
             check = Check("pvesr list", (("JobID",),), tuple(f"{job} … yes" for job in ids))
-            yield self._on(by, _("these replication jobs are disabled: {jobs}"), check, jobs=listed(ids))
+            words = _("these replication jobs are disabled: {jobs}")
+            yield self._on(by, words, check, ask=("replication_disabled", *ids), jobs=listed(ids))
 
     def failback_disabled(self, guests: _Guests, by: NodeValue) -> Iterator[Condition]:
         """Require that HA failback is off for each guest, or for its HA group, in the configuration on *by*."""
-        groups = set()
+        groups: dict[str, list[str]] = {}
         for guest in _each(guests):
-            if not guest.ha_group:
+            if guest.ha_group:
+                groups.setdefault(guest.ha_group, []).append(guest.sid)
+            else:
                 check = Check(_ha_section("resources", guest.sid.replace(":", ": ")), (("failback 0",),))
-                yield self._on(by, _("HA failback is off for guest {guest}"), check, guest=guest)
-            elif guest.ha_group not in groups:
-                groups.add(guest.ha_group)
-                check = Check(_ha_section("groups", f"group: {guest.ha_group}"), (("nofailback 1",),))
-                yield self._on(by, _("HA failback is off for group {group}"), check, group=guest.ha_group)
+                words = _("HA failback is off for guest {guest}")
+                yield self._on(by, words, check, ask=("failback_disabled", guest.sid), guest=guest)
+        for group, sids in groups.items():
+            check = Check(_ha_section("groups", f"group: {group}"), (("nofailback 1",),))
+            words = _("HA failback is off for group {group}")
+            yield self._on(by, words, check, ask=("failback_disabled", *sids), group=group)
 
     def no_volumes(self, guests: _Guests, on: NodeValue) -> Iterator[Condition]:
         """Require that the node *on* lists the parent datasets of the guests' ZFS volumes, but none of the volumes."""
@@ -226,12 +218,10 @@ class Conditions:
 
     def quorum_without(self, node: NodeValue) -> Iterator[Condition]:
         """Require that the other nodes keep quorum without *node*. A QDevice counts only with its current votes."""
-        count = "/^Total votes:/ {total = $3} /^Quorum:/ {needed = $2} END {exit !(needed && total - lost >= needed)}"
-        test = f"corosync-quorumtool -s | awk -v lost={node.votes} '{count}'"
         words = _("{peer} keeps quorum without {node}")
         note = self.say(_("`Total votes` must exceed `Quorum` by at least {votes}")).format(votes=node.votes)
-        for peer in node.others or [node]:
-            yield self._on(peer, words, Check(_STATUS, note=note), test=test, peer=peer, node=node)
+        check, question = Check(_STATUS, note=note), ("quorum_without", node.pve)
+        return (self._on(peer, words, check, ask=question, peer=peer, node=node) for peer in node.others or [node])
 
     def no_boot_fault(self, node: NodeValue) -> Iterator[Condition]:
         """Require that *node* has none of the faults of its next boot that a short native command shows."""
@@ -308,36 +298,9 @@ class Conditions:
         return Condition(self.say(words).format_map({"node": host, **names}), command, checks, ask)
 
 
-def is_met(condition: Condition, cluster: Cluster) -> bool:
-    """Answer the question of *condition* for its node. Raise Unread if the answer is unknown."""
-    node, (name, *subjects) = cluster.node(condition.test.node), condition.question
-    if name in _SERVICE_STATES:
-        return node.service(subjects[0]).value in _SERVICE_STATES[name]
-    vmids = set(map(int, subjects))
-    # The target of a migration has a process before it owns the guest.
-    is_owner = vmids <= node.own_vmids.value
-    return is_owner and (name == "located" or vmids <= node.guest_processes.value.running)
-
-
-def for_step_selection(condition: Condition) -> Condition:
-    """Return *condition* as ``if`` uses it. A service in a restart loop needs a repair, although it has not stopped."""
-    if condition.question[:1] == ("inactive",):
-        return replace(condition, question=("down", *condition.question[1:]))
-    return condition
-
-
 def describes_outage(condition: Condition) -> bool:
-    """Check whether *condition* is one of ``gone`` and ``no_quorum``. A journal stores only its test."""
-    line = condition.test.line
-    return line == _NOT_QUORATE or (line.startswith(_MEMBERS) and f" && ! {_MEMBERS} " in line)
-
-
-def unknown_without_corosync(condition: Condition) -> Condition:
-    """Return *condition* with a test that takes no answer from corosync as unknown, not as the end of an outage."""
-    if not describes_outage(condition):
-        return condition
-    answers = f"{_STATUS} | grep -q ^Quorate: || {{ echo corosync does not respond >&2; exit 125; }}"
-    return replace(condition, test=replace(condition.test, line=f"{answers}; {condition.test.line}"))
+    """Check whether *condition* is one of ``gone`` and ``no_quorum``."""
+    return with_outage_question(condition).question[:1] in (("gone",), ("no_quorum",))
 
 
 def _each(values: _Value | Iterable[_Value]) -> list[_Value]:
@@ -380,10 +343,6 @@ def _storage_check(storage: str, status: str) -> Check:
 
 def _storage_status(storage: str) -> str:
     return f"{STATUS_COMMAND} | awk -v name={shlex.quote(storage)} '$1 == name'"
-
-
-def _membership_test(node: NodeValue) -> str:
-    return f"{_MEMBERS} | grep -qE {shlex.quote(f' {node.pve}( |$)')}"
 
 
 CONDITION_NAMES = tuple(name for name in vars(Conditions) if not name.startswith("_") and name != "say")

@@ -15,10 +15,10 @@ from pvefleet.core.confirmation import same_confirmation
 from pvefleet.engine.journal import Entry, awaiting, step_history
 from pvefleet.engine.reports.runs import PASSED, SKIPPED, RunState
 from pvefleet.engine.state_machine import Phase
-from pvefleet.features.runbooks.conditions import unknown_without_corosync
 from pvefleet.features.runbooks.filled import Condition, FilledStep
 from pvefleet.features.runbooks.premise import is_premise_lost, lost_premise_reason
 from pvefleet.features.runbooks.protection import protects_data
+from pvefleet.features.runbooks.questions import with_outage_question
 
 _BEFORE_TIMEOUT = 15.0
 """Seconds to wait for a step's ``before`` conditions, because the previous step may still be taking effect."""
@@ -210,7 +210,7 @@ class RunbookExecutor:
         return self._test_premise(step)
 
     def _test_premise(self, step: FilledStep) -> StepOutcome | None:
-        premise = [unknown_without_corosync(condition) for condition in step.premise]
+        premise = [with_outage_question(condition) for condition in step.premise]
         if (unmet := self.io.wait_for_conditions(step, premise, 0.0)) is None:
             return None
         return StepOutcome(Phase.REFUSED, unmet.reason if unmet.test_error else lost_premise_reason(unmet.reason))

@@ -26,15 +26,13 @@ from pvefleet.engine.logbook import Logbook
 from pvefleet.engine.reports.runs import CLOSED, RunEvent, RunState
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.state_machine import Phase
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.host.services import UNIT_STATES
 from pvefleet.facts.observation import Unread
 from pvefleet.features.runbooks import run_view
-from pvefleet.features.runbooks.conditions import is_met
 from pvefleet.features.runbooks.execution import StepOutcome, UnmetCondition
 from pvefleet.features.runbooks.filled import Condition, FilledRunbook, FilledStep, split_cluster_option
 from pvefleet.features.runbooks.plain_text import strip_markup
 from pvefleet.features.runbooks.protection import protects_data
+from pvefleet.features.runbooks.questions import is_met, sections_for
 from pvefleet.features.runbooks.run_report import runs_of_commands
 from pvefleet.features.runbooks.view import command_line
 from pvefleet.model.cluster import Cluster
@@ -54,7 +52,7 @@ def first_unmet_condition(
     fleet: Fleet, context: RunContext, conditions: Sequence[Condition], responded: set[str] | None = None
 ) -> UnmetCondition | None:
     """Test the conditions once, on all of their nodes in parallel. Add the nodes that respond to *responded*."""
-    cluster = _poll(fleet, context, {condition.test.node for condition in conditions if condition.question})
+    cluster = _poll(fleet, context, conditions)
 
     def test(node: Node) -> UnmetCondition | None:
         own = (condition for condition in conditions if condition.test.node == node.name)
@@ -76,11 +74,12 @@ def first_unmet_condition(
     return min(failures, key=lambda unmet: bool(unmet.test_error), default=None)
 
 
-def _poll(fleet: Fleet, context: RunContext, names: set[str]) -> Cluster:
-    """Poll only the nodes *names*. A dead node would delay every test."""
+def _poll(fleet: Fleet, context: RunContext, conditions: Sequence[Condition]) -> Cluster:
+    """Poll only the nodes to which *conditions* put a question. A dead node would delay every test."""
+    names = {condition.test.node for condition in conditions if condition.question}
     entries = tuple(entry for entry in fleet.entries if entry.name in names)
     subset = replace(fleet, entries=entries, nodes=tuple(context.nodes[entry.name] for entry in entries))
-    return subset.facts(UNIT_STATES, GUESTS) if entries else Cluster(fleet.cluster, "", ())
+    return subset.facts(*sections_for(conditions)) if entries else Cluster(fleet.cluster, "", ())
 
 
 def _ask_model(cluster: Cluster, condition: Condition) -> UnmetCondition | None:

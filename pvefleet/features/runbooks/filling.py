@@ -14,10 +14,11 @@ from jinja2 import Undefined
 from pvefleet.core.program import with_program_name
 from pvefleet.features.runbooks.checks import CHECK, parse_check, shell_test
 from pvefleet.features.runbooks.command_blocks import with_plain_prompt
-from pvefleet.features.runbooks.conditions import CONDITION_NAMES, Conditions, ConditionSet, for_step_selection
+from pvefleet.features.runbooks.conditions import CONDITION_NAMES, Conditions, ConditionSet
 from pvefleet.features.runbooks.filled import PROGRAMS, Condition, FilledRunbook, FilledStep, NativeCommand
 from pvefleet.features.runbooks.parameters import ResolvedParameters
 from pvefleet.features.runbooks.premise import ENDS, NONE, with_default_premise
+from pvefleet.features.runbooks.questions import for_step_selection
 from pvefleet.features.runbooks.rescue_values import RescueValue
 from pvefleet.features.runbooks.runbook import Piece, Runbook, RunbookError, WrittenStep
 from pvefleet.features.runbooks.templates import Templates
