@@ -8,6 +8,7 @@ import itertools
 import json
 import re
 import shlex
+import sys
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout
@@ -15,7 +16,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TextIO
 from unittest.mock import patch
 
 from fabfile import ns
@@ -38,6 +39,7 @@ from pvefleet.model.evidence.probe_types import Observations, ProbeRound
 from pvefleet.transport.ssh.known_hosts import HostKey
 from tests.advice.follower import Reply
 from tests.journeys.terminal import Answer, memory_terminal
+from tests.support.in_memory import runbook_programs
 from tests.support.in_memory.call import Call, UnknownCommand, Violation
 from tests.support.in_memory.programs.host import on_qnetd_host
 from tests.support.in_memory.stage import Stage
@@ -92,6 +94,7 @@ class MemoryBackend:
         stage = Stage(self.directory / f"stage{len(self.stages) or ''}", model, is_live=True)
         stage.after_script.append(lambda name: self.written_at.update({name: stage.now}))
         stage.ignore(_READ_ONLY)
+        runbook_programs.install(stage)
         self.stages.append(stage)
         return stage
 
@@ -122,14 +125,19 @@ class MemoryBackend:
 
     def on_terminal(self, command: str, answer: Answer) -> tuple[int, list[str]]:
         """Run a command line on a terminal, where *answer* replies to each prompt."""
-        object.__setattr__(self.environment, "interactive", True)
-        try:
-            with memory_terminal(answer) as (stream, screen):
-                return self._run(shlex.split(command)[1:], stream, stream), screen.lines()
-        finally:
-            object.__setattr__(self.environment, "interactive", False)
+        with self._interactive(True), memory_terminal(answer) as (stream, screen):
+            return self._run(shlex.split(command)[1:], stream, stream), screen.lines()
 
-    def _run(self, arguments: Sequence[str], stdout: io.TextIOWrapper, stderr: io.TextIOWrapper) -> int:
+    @contextmanager
+    def _interactive(self, has_terminal: bool) -> Iterator[None]:
+        previous = self.environment.interactive
+        object.__setattr__(self.environment, "interactive", has_terminal)
+        try:
+            yield
+        finally:
+            object.__setattr__(self.environment, "interactive", previous)
+
+    def _run(self, arguments: Sequence[str], stdout: TextIO, stderr: TextIO) -> int:
         (self.directory / "hosts.toml").write_text("".join(self._inventory()) + self.settings)
         self.wait(1.0)
         self._show_leases()
@@ -144,6 +152,16 @@ class MemoryBackend:
                     failure, _FAILURES[:] = _FAILURES[0], ()
                     raise failure
         return 0
+
+    def _run_child(self, commands: ChildCommands, fleet: Fleet, tokens: Sequence[str]) -> int:
+        """Run a command of a runbook. It prints and prompts on the terminal of its parent."""
+        with patch.dict(self.environment.variables, commands._variables(fleet)):
+            return self._run((*commands.options, *tokens), sys.stderr, sys.stderr)
+
+    def _run_child_for_json(self, commands: ChildCommands, fleet: Fleet, tokens: Sequence[str]) -> Any:
+        with patch.dict(self.environment.variables, commands._variables(fleet)), self._interactive(False):
+            code = self._run((*commands.options, tokens[0], "--json", *tokens[1:]), stdout := _stream(), _stream())
+        return json.loads(_text(stdout) or json.dumps({"error": f"exit code {code}"}))
 
     def _inventory(self) -> Iterator[str]:
         for number, stage in enumerate(self.stages):
@@ -211,9 +229,6 @@ class MemoryBackend:
         def connect(entries: Sequence[NodeEntry], *_: Any, **__: Any) -> tuple[_Node, ...]:
             return tuple(_Node(self.stage_of(entry.name), entry.name) for entry in entries)
 
-        def run_child(_self: object, _fleet: object, tokens: Sequence[str]) -> Reply:
-            return self.pvefleet(tokens)
-
         def fetch_host_key(_fleet: object, _inventory: object, entry: NodeEntry) -> HostKey:
             return HostKey(entry.name, "ssh-ed25519", b64encode(entry.name.encode()).decode())
 
@@ -232,8 +247,8 @@ class MemoryBackend:
                 patch("socket.getaddrinfo", refuse_network),
                 patch("socket.socket.connect", refuse_network),
                 patch("socket.socket.connect_ex", refuse_network),
-                patch.object(ChildCommands, "run", lambda *call: run_child(*call).exit_code),
-                patch.object(ChildCommands, "run_json", lambda *call: run_child(*call).document),
+                patch.object(ChildCommands, "run", lambda *call: self._run_child(*call)),
+                patch.object(ChildCommands, "run_json", lambda *call: self._run_child_for_json(*call)),
                 patch.multiple(
                     LivenessMonitor,
                     begin=lambda *_: None,
@@ -335,7 +350,7 @@ class _Node:
 
 
 def _stream() -> io.TextIOWrapper:
-    return io.TextIOWrapper(io.BytesIO(), encoding="utf-8")
+    return io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True)
 
 
 def _text(stream: io.TextIOWrapper) -> str:

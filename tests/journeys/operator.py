@@ -1,7 +1,8 @@
 """An operator in a hurry, who runs only the last line of each screen and answers the prompts truthfully.
 
 The operator ignores the conditions of a step and accepts no risk. A screen that ends without a command leads back to
-the status. A :class:`Backend` runs the commands, in memory or on a lab.
+the status. The operator confirms a runbook's manual step only if it is known to be done, and otherwise leaves the
+runbook. A :class:`Backend` runs the commands, in memory or on a lab.
 """
 
 from __future__ import annotations
@@ -41,6 +42,11 @@ _STATED_OFF = re.compile(r"(\S+) is off\b")
 _ASKS_IF_OFF = re.compile(r"Is (\S+) (?:powered )?off\? \[y/N\]$")
 _ASKS_HOW_OFF = re.compile(r"\bhow\b.*\bknow", re.IGNORECASE)
 _MANUAL_STEP = re.compile(r"after the manual steps? (?:above|of ([\w-]+))")
+_ASKS_IF_DONE = "Type 'done' when finished"
+_STATES_DONE = re.compile(r" run\.resume \S+ --confirm '\d+ done'")
+_RUNBOOK_ACTION = re.compile(r"(?m)^ +Manual action: (.*)")
+_SWITCH_OFF = re.compile(r"(?:Unplug all power cables of|Power off) ([a-z]+\d+)\b")
+_SWITCH_ON = re.compile(r"Repair ([a-z]+\d+) and power it on")
 _PROMPT_LINES = 4
 
 
@@ -164,12 +170,13 @@ class Operator:
     def _follow_screens(self, command: str, node: str = "") -> Generator[None, None, bool]:
         """Follow the last lines from *command* on. Return whether they leave the next action to the operator."""
         taken, is_change = set[str](), False
+        lines = self.transcript.screens[-1].lines if self.transcript.screens else ()
         if not command and self._has_changed:
             return False
         while command:
             for placeholder, value in self.placeholders.items():
                 command = command.replace(placeholder, value)
-            if self._needs_thought(command):
+            if self._needs_thought(command) or (_STATES_DONE.search(command) and not self._is_step_done(lines)):
                 return True
             if command.endswith(" cluster.status") or command in taken:
                 return False
@@ -205,6 +212,15 @@ class Operator:
         """Check whether *command* shows a text to read, or has a placeholder for which no prompt will ask."""
         is_unfilled = _PLACEHOLDER.search(command) or (HOW_VERIFIED in command and not self.has_terminal)
         return bool(is_unfilled or _READING.intersection(command.split()))
+
+    def _is_step_done(self, lines: Sequence[str]) -> bool:
+        """Check that the last manual step of a runbook on the screen has been carried out."""
+        action = "".join(_RUNBOOK_ACTION.findall("\n".join(lines))[-1:])
+        if switched_off := _SWITCH_OFF.match(action):
+            return switched_off[1] in self.off
+        if switched_on := _SWITCH_ON.match(action):
+            return switched_on[1] not in self.off
+        return False
 
     def _count(self, command: str) -> None:
         if len(self._advised) == self.max_commands:
@@ -264,6 +280,8 @@ class Operator:
         for pattern, answer in self.answers.items():
             if re.search(pattern, question, re.IGNORECASE):
                 return answer() if callable(answer) else answer
+        if _ASKS_IF_DONE in lines[-1]:
+            return "done" if self._is_step_done(lines) else ""
         if (typed := self._default_answer(question)) is None:
             self.transcript.text += lines
             self._fail(DeadEnd, f"the operator has no answer to this prompt: {lines[-1]}")
