@@ -146,11 +146,18 @@ def _next_steps(
     elif shown.phase in (Phase.REFUSED, Phase.STUCK):
         yield from hint_steps(strip_markup(step.otherwise))
         yield pvefleet_step("", resume(f"{step.id} done"), condition=f"If you have completed step {step.id} manually")
-        has_commands = shown.phase == Phase.STUCK and bool(step.pvefleet or step.native) and not step.human
-        if has_commands and seconds_since_same_failure(step.id, entries) is not None:
+        if diagnosis := _diagnosis_after_repeat(step, shown.phase, entries):
             yield pvefleet_step("", resume(), condition="After you have fixed the cause")
-            yield pvefleet_step(f"Step {step.id} has failed again. Show what has changed", TaskCall("cluster.changes"))
-        else:
-            yield suggest(resume())
+        yield diagnosis or suggest(resume())
     else:
         yield suggest(resume(text))
+
+
+def _diagnosis_after_repeat(step: FilledStep, phase: str, entries: Sequence[Entry]) -> NextStep | None:
+    """Return the last line for a step that a resume has not helped. A step that only waits may just need more time."""
+    if phase == Phase.REFUSED or step.human:
+        if sum((entry.step, entry.phase) == (step.id, phase) for entry in entries) > 1:
+            return pvefleet_step(f"Step {step.id} has stopped again. Check the cluster", TaskCall("cluster.status"))
+    elif (step.pvefleet or step.native) and seconds_since_same_failure(step.id, entries) is not None:
+        return pvefleet_step(f"Step {step.id} has failed again. Show what has changed", TaskCall("cluster.changes"))
+    return None
