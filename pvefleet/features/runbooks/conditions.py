@@ -218,10 +218,13 @@ class Conditions:
 
     def quorum_without(self, node: NodeValue) -> Iterator[Condition]:
         """Require that the other nodes keep quorum without *node*. A QDevice counts only with its current votes."""
+        count = "/^Total votes:/ {total = $3} /^Quorum:/ {needed = $2} END {exit !(needed && total - lost >= needed)}"
+        test = f"corosync-quorumtool -s | awk -v lost={node.votes} '{count}'"
         words = _("{peer} keeps quorum without {node}")
         note = self.say(_("`Total votes` must exceed `Quorum` by at least {votes}")).format(votes=node.votes)
         check, question = Check(_STATUS, note=note), ("quorum_without", node.pve)
-        return (self._on(peer, words, check, ask=question, peer=peer, node=node) for peer in node.others or [node])
+        for peer in node.others or [node]:
+            yield self._on(peer, words, check, test=test, ask=question, peer=peer, node=node)
 
     def no_boot_fault(self, node: NodeValue) -> Iterator[Condition]:
         """Require that *node* has none of the faults of its next boot that a short native command shows."""

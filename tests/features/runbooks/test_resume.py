@@ -264,7 +264,8 @@ def test_a_peer_without_corosync_does_not_count_as_the_end_of_the_outage(player:
 
     screen = player.type(paused.next_command)
 
-    assert ("corosync does not respond" in screen.text, screen.next_command.split()[0]) == (True, "run.resume"), player
+    is_unknown = "could not check whether pve02 is not in the corosync membership" in " ".join(screen.text.split())
+    assert (is_unknown, screen.next_command.split()[0]) == (True, "run.resume"), player
 
 
 def test_no_run_starts_if_the_fault_has_gone_while_the_first_prompt_was_open(player: RunbookPlayer) -> None:

@@ -12,20 +12,10 @@ from pvefleet.cli.change import ChangeOptions
 from pvefleet.cli.child_commands import ChildCommands
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import Refused, UnreachableReason
-from pvefleet.core.node import CommandResult
 from pvefleet.features.runbooks.list_show_print_command import RunbookContext, load_runbook_context
 from pvefleet.features.runbooks.run_command import start_run
 from tests.support.fleets import NetworkedNode, WorldEnvironment, fleet_of
 from tests.support.in_memory.world import World
-
-
-class AgreeingNode(NetworkedNode):
-    """A node on which every condition of a runbook is met, even while polls do not reach the node."""
-
-    def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        if argv[1] == "-c" and b"corosync-quorumtool" in stdin:
-            return CommandResult(0, b"", b"")
-        return super().run(argv, timeout=timeout, stdin=stdin)
 
 
 @pytest.fixture
@@ -40,7 +30,7 @@ def world() -> World:
 @pytest.fixture
 def fleet(world: World, tmp_path: Path) -> Fleet:
     variables = {"PVEFLEET_HOSTS": str(tmp_path / "hosts.toml"), "PVEFLEET_STATE": str(tmp_path / "state")}
-    nodes = tuple(AgreeingNode(world, name) for name in world.listed)
+    nodes = tuple(NetworkedNode(world, name) for name in world.listed)
     return replace(fleet_of(world), environment=WorldEnvironment(variables, False), nodes=nodes)
 
 
@@ -59,8 +49,10 @@ def test_runbook_without_first_conditions_is_refused_if_nodes_respond_after_it_w
 
 def test_lost_node_is_refused_if_only_its_first_conditions_reach_a_node(world, fleet) -> None:
     world.kill("pve02")
+    context = load_runbook_context(fleet, "lost-node", ("node=pve02",), "en")
+    world["pve01"].unreachable = world["pve03"].unreachable = None
 
-    assert_refused(fleet, load_runbook_context(fleet, "lost-node", ("node=pve02",), "en"))
+    assert_refused(fleet, context)
 
 
 def test_lost_node_is_refused_if_only_the_failed_node_responded_when_it_was_filled_in(world, fleet) -> None:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 def install(stage: Stage) -> None:
     """Answer these commands from the cluster model. ``pgrep`` never sees the workstation's processes."""
-    (stage.root / "shims" / "pgrep").symlink_to(Path(__file__).with_name("scripts") / "forward.sh")
+    (stage.root / "native" / "pgrep").symlink_to(Path(__file__).with_name("scripts") / "forward.sh")
     stage.on("^pgrep ", _pgrep)
     stage.on(r"^pkill -(STOP|9) -f '?\^", _signal_imports)
     stage.on("^corosync-quorumtool -[sl]$", _quorumtool)
