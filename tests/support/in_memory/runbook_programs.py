@@ -35,6 +35,8 @@ def install(stage: Stage) -> None:
 
 def _matching_processes(call: Call) -> dict[int, str]:
     processes = {pid: command for pid, (_, command) in call.node.processes.items()}
+    vmids = {*call.node.vms.keys() & call.node.running_guests, *call.node.unconfigured_vms}
+    processes |= {100_000 + vmid: f"/usr/bin/kvm -id {vmid} -name vm{vmid}" for vmid in vmids}
     return {pid: command for pid, command in processes.items() if re.search(call.argv[-1], command)}
 
 
