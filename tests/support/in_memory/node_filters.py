@@ -21,7 +21,15 @@ def as_sent(source: str, output: bytes, script: bytes) -> bytes:
         return _guest_configs(output, descriptions == b"True", guest.decode())
     if source == "archive-configs":
         return guest_program.allowed_backup_configs(output)
+    if source == "last-seen":
+        return b"".join(line for line in output.splitlines(keepends=True) if _is_requested(line, script))
     return allowed_text(STORAGE, output) if source == "replication-storages" else output
+
+
+def _is_requested(summary: bytes, script: bytes) -> bool:
+    """Check that *script* reads the file with this summary of the black box. A test may have damaged the summary."""
+    node = re.search(rb'"node": "([^"]+)"', summary)
+    return not node or b"/last-seen/" + node[1] + b".json" in script
 
 
 @lru_cache(maxsize=32)
