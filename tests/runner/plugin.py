@@ -34,6 +34,7 @@ _PROCESSOR_SECONDS = pytest.StashKey[float]()
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--every-moment", action="store_true", help="run complete sweeps instead of samples")
     parser.addoption("--sample-seed", help="the seed for the samples of sweeps (default: the current commit)")
+    parser.addoption("--histories", type=int, default=0, help="the number of sampled histories of the walk")
     parser.addoption("--chunk", metavar="NUMBER/COUNT", help="run one chunk of consecutive tests; see --durations-path")
     parser.addoption("--background", action="store_true", help="extend timeouts, and measure only processor time")
     parser.addoption("--outcomes", metavar="FILE", help="write each test's outcome and duration to this JSON file")
@@ -179,6 +180,8 @@ class Outcomes:
         ]
         if self._option.every_moment:
             command += ["--every-moment"]
+        if self._option.histories:
+            command += [f"--histories={self._option.histories}"]
         if self._option.one_way:
             command += ["--one-way"]
         if os.environ.get("CI"):

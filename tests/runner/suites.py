@@ -157,8 +157,17 @@ RUNBOOKS = _lab_suite(
     "runbooks", "lab", LABS, options=("--one-way", "-k", "same_result"), paths=("tests/system/test_every_runbook.py",)
 )
 """Each runbook either by the tool or on paper. The suite ``lab`` has the same tests, and compares both ways."""
+WALK = Suite(
+    "walk",
+    "slow",
+    options=("--histories=60", "-k", "sampled"),
+    paths=("tests/walk/test_histories.py",),
+    background=True,
+    budget_seconds=60,
+)
+"""Histories that the sample seed chooses. The suite ``slow`` has only fixed ones, so CI does not depend on luck."""
 
-WHOLE_IN_GATE = (*QUICK, *EVERY_COMMIT, RUNBOOKS, KERNEL)
+WHOLE_IN_GATE = (*QUICK, *EVERY_COMMIT, WALK, RUNBOOKS, KERNEL)
 SAMPLED_IN_GATE = (*ROTATING, *COMPLETE_ONLY)
 """The gate takes samples and pinned cases from these suites, and the soak works through them."""
 SUITES = (*QUICK, *EVERY_COMMIT, *ROTATING, *COMPLETE_ONLY, KERNEL)

@@ -1,109 +1,104 @@
-"""An in-memory cluster with a ledger of its guests' writes, and an operator who follows only last lines."""
+"""An in-memory cluster whose nodes fail, with a ledger of its guests, and an operator who follows only last lines."""
 
 from __future__ import annotations
 
 import re
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import replace
+from functools import partial
 from unittest.mock import patch
 
 from lab.pve.cfs import CommandError
 from pvefleet.cli.fleet import Fleet
+from pvefleet.core.evidence import ProbeSign
 from tests.advice import memory_backend
 from tests.advice.clusters import prepare_world
 from tests.advice.follower import DeadEnd, Loop, TooManyCommands
 from tests.journeys.operator import STATUS, Operator
+from tests.support.in_memory.node import NOW
 from tests.support.in_memory.programs import guests as native
-from tests.support.in_memory.programs import replication
-from tests.support.in_memory.state.backups import BackupStorage
-from tests.support.in_memory.state.pools import Volume
+from tests.support.in_memory.programs import power, replication
+from tests.support.in_memory.programs.ha import ROUND_SECONDS
 from tests.support.in_memory.state.qdevice import QDeviceModel
-from tests.support.in_memory.world import World
+from tests.walk import storage
+from tests.walk.black_boxes import BlackBoxes
+from tests.walk.judge import Turn, names_manual_action
+from tests.walk.ledger import Guest, Ledger
+from tests.walk.outages import Outages
+from tests.walk.task_history import WorldWithHistory, logging_tasks
 
-STORAGES = (
-    "dir: local\n\tpath /var/lib/vz\n\tcontent iso,vztmpl\n\npbs: pbs\n\tcontent backup\n\n"
-    "zfspool: local-zfs\n\tcontent images,rootdir\n\tpool rpool/data\n\n"
-    "nfs: nas\n\tcontent images,rootdir\n\tpath /mnt/pve/nas\n\tserver 192.0.2.200\n\texport /guests\n"
-)
+__all__ = ["Guest", "Site"]
 
-
-@dataclass
-class Guest:
-    vmid: int
-    kind: str
-    is_ct: bool = False
-    is_ha: bool = False
-    onboot: bool = False
-    should_run: bool | None = True  # None: nobody can know, because the node rebooted unseen
+_ASKS_TO_POWER_OFF = r"\b(power|switch|turn) (off {node}|({node}|it) off)\b"
 
 
 class Pause(Exception):
     """The operator is interrupted between two commands."""
 
 
-class Site(memory_backend.MemoryBackend):
-    """A cluster with a ledger of its guests' writes."""
+class OutOfReach(Exception):
+    """The last line asks the operator to switch a node off, but nobody is on site."""
 
-    def __init__(self, directory, nodes=3, *, qdevice=False, bmc=False):
-        world = World(nodes, storages=STORAGES)
+
+class Site(memory_backend.MemoryBackend):
+    """A cluster and its operator. Use it within :meth:`running`.
+
+    Attributes:
+        budget: how many commands other than the status the operator may still run in this turn; None for any number.
+        may_switch_off: whether the operator switches an isolated node off if the last line asks for that.
+        waits: by command, the longest time in seconds for which it has changed nothing while a node was dead.
+    """
+
+    def __init__(self, directory, nodes=3, *, qdevice=False, bmc=False, agent=False, lvm=False):
+        world = WorldWithHistory(nodes)
         world.device = QDeviceModel() if qdevice else None
         prepare_world(world)
+        storage.add_storages(world, is_lvm=lvm)
         super().__init__(directory, world)
-        self.has_bmcs = bmc
-        world.backup_storages["pbs"], world.backup_jobs["nightly"] = BackupStorage(), "all 1;storage pbs"
-        world.storage_contents = {node: {("nas", "nfs"): ()} for node in world.nodes}
+        self.has_bmcs, self.may_switch_off, self.budget = bmc, False, None
+        self.log, self.turns, self.waits, self._has_acted = [], [], {}, False
+        self.code, self.screen_text, self.last = 0, "", ""
+        self._command, self._polls, self._progress, self._seen_off = "", 0, (0, 0.0), set()
         self.stage.violations = []
+        self.ledger, self.outages = Ledger(self.stage, self.note), Outages(self.stage, self.note)
+        self.black_boxes = BlackBoxes(self.stage) if agent else None
+        self.guests, self.faults, self.off = self.ledger.guests, self.ledger.faults, self.outages.off
+        self.down_guests, self.forgotten = self.ledger.down_guests, self.ledger.forgotten
         self.stage.after("^(qm create|qmrestore|pct restore) ", self._fill_restored)
-        self.guests, self.archives, self.log, self.faults = {}, {}, [], []
-        self.known, self.lineage, self.may_fork, self.forks = {}, {}, set(), []
-        self.off, self.commands, self.budget, self.last = {}, 0, None, ""
-        self.polls = 0
-        steal = self.stage.ha.steal
-
-        def noting_steal(sid, source, target):
-            self.may_fork.add(int(sid[3:]))
-            self.note(f"HA recovers {sid} from {source} to {target}")
-            steal(sid, source, target)
-
-        self.stage.ha.steal = noting_steal
+        self.stage.after_boot.append(self._after_boot)
 
     def note(self, text):
-        self.log.append(f"### {self.stage.now - 1_795_000_000:.0f} s: {text}")
+        self.log.append(f"### {self.stage.now - NOW:.0f} s: {text}")
 
     @contextmanager
     def running(self):
-        """Give the model a task history, as real nodes have, and watch every write."""
-        start, migrate, shut_down, write = native.start, native.migrate, native.shut_down, native.write
+        """Watch every round of the model, and keep a dead node off."""
+        write, boot, cut, steal = native.write, power.boot, power.cut, self.stage.ha.steal
         fan_out, pause = Fleet.fan_out, memory_backend._Environment.pause
-
-        def task(node, vmid, verb):
-            kind = f"vz{verb}" if native.is_container(self.model, vmid) else f"qm{verb}".replace("qmm", "qm")
-            self.model.finished_task(node, kind, vmid, at=self.stage.now)
-
-        def logged_start(stage, node, vmid, **options):
-            start(stage, node, vmid, **options)
-            task(node, vmid, "start")
-
-        def logged_migrate(stage, source, vmid, target, **options):
-            result = yield from migrate(stage, source, vmid, target, **options)
-            task(source, vmid, "migrate")
-            if vmid in self.model[target].vms and target in self.model.nodes_running(vmid):
-                task(target, vmid, "start")
-            return result
-
-        def logged_shut_down(stage, node, vmid, timeout, **options):
-            result = yield from shut_down(stage, node, vmid, timeout, **options)
-            task(node, vmid, "shutdown")
-            return result
 
         def watched_write(world, number):
             write(world, number)
-            self._watch()
+            self._after_round()
+
+        def boot_unless_off(stage, node):
+            if node not in self.off:
+                boot(stage, node)
+
+        def watched_cut(stage, node):
+            self._forget_unrecorded_stops(node)
+            cut(stage, node)
+
+        def watched_steal(sid, source, target):
+            self.note(f"HA recovers {sid} from {source} to {target}")
+            self.ledger.note_recovery_by_ha(int(sid[3:]))
+            steal(sid, source, target)
 
         with ExitStack() as stack:
             for replacement in (
-                patch.multiple(native, start=logged_start, migrate=logged_migrate),
-                patch.multiple(native, shut_down=logged_shut_down, write=watched_write),
+                logging_tasks(),
+                patch.object(native, "write", watched_write),
+                patch.multiple(power, boot=boot_unless_off, cut=watched_cut),
+                patch.object(self.stage.ha, "steal", watched_steal),
                 patch.object(Fleet, "fan_out", lambda *a, seconds, **k: fan_out(*a, seconds=3600.0, **k)),
                 patch.object(memory_backend._Environment, "pause", lambda e, s: pause(e, max(s, self._min_pause()))),
             ):
@@ -111,80 +106,62 @@ class Site(memory_backend.MemoryBackend):
             yield self
 
     def _min_pause(self):
-        self.polls += 1
-        return 6.0 if self.polls < 25 else 60.0
+        """A poll costs real time, so a long wait polls rarely."""
+        self._polls += 1
+        return 10.0 if self._polls < 12 else 60.0
 
-    # The ledger
+    def _after_round(self):
+        self.ledger.watch()
+        self.outages.age_copies(ROUND_SECONDS)
+        if self.black_boxes:
+            self.black_boxes.record_if_due()
+        now, changes = self.stage.now, len(self.stage.commands_run)
+        if changes != self._progress[0]:
+            self._progress, self._polls = (changes, now), 0
+        elif self._command and self.off:
+            self.waits[self._command] = max(self.waits.get(self._command, 0.0), now - self._progress[1])
+        else:
+            self._progress = (changes, now)
 
-    def attached(self, vmid, node):
-        return [*self.model.disks(vmid, node).values(), *self.model.plain_disks(vmid, node).values()]
+    # What nobody can know
 
-    def volumes(self, vmid):
-        pools = self.model.pools.volumes.items()
-        found = {(n, d): v for n, volumes in pools for d, v in volumes.items()} | self.model.plain_volumes
-        return {key: volume for key, volume in found.items() if f"-{vmid}-disk-" in key[1]}
+    def _guests_on(self, node):
+        return [guest for guest in self.guests.values() if self.model.owner(guest.vmid) == node]
 
-    def _watch(self):
-        for vmid in self.guests:
-            for node in self.model.nodes_running(vmid) if self.model.place(vmid) else ():
-                writes = frozenset().union(*(disk.writes for disk in self.attached(vmid, node)))
-                if missing := self.lineage.get(vmid, frozenset()) - writes:
-                    self.forks.append((vmid, node, missing))
-                elif all(fork[0] != vmid for fork in self.forks):
-                    self.may_fork.discard(vmid)
-                self.lineage[vmid] = writes
-                self.known[vmid] = self.known.get(vmid, frozenset()) | writes
+    def _forget_unrecorded_stops(self, node):
+        """Only HA's configuration or a black box shows that a guest of an unreachable node was stopped."""
+        for guest in self._guests_on(node):
+            is_recorded = guest.is_ha or (self.black_boxes and self.black_boxes.shows_stopped(node, guest.vmid))
+            if guest.should_run is False and guest.kind != "template" and not is_recorded:
+                guest.should_run = None
 
-    def audit(self, cause, screen=""):
-        """No write may vanish from all disks. A guest may run without some only after a recovery that said so."""
-        if re.search("accept data loss|reset to backup|discard", screen):
-            self.may_fork |= {vmid for vmid in self.guests if re.search(rf"(?m)^{vmid} ", screen)}
-        for vmid, node, missing in self.forks:
-            if vmid not in self.may_fork:
-                self.fault("silent-rollback", f"{vmid} runs on {node} without {len(missing)} writes, after: {cause}")
-            self.may_fork.discard(vmid)
-        self.forks.clear()
-        for vmid, known in self.known.items():
-            saved = (writes for (owner, writes) in self.archives.values() if owner == vmid)
-            present = frozenset().union(*(volume.writes for volume in self.volumes(vmid).values()), *saved)
-            if lost := known - present:
-                self.fault("destroyed", f"{len(lost)} writes of {vmid} are on no disk, after: {cause}")
-                self.known[vmid] = known - lost
-        for text in self.stage.violations:
-            if "while it was running" in text or "two configurations" in text:
-                self.fault("twice", text)
-        self.stage.violations.clear()
+    def _after_boot(self, node):
+        """Without the agent, nothing shows which guests ran before an outage that no command has seen."""
+        self.model.finished_task(node, "startall", "", at=self.stage.now)
+        if not (self.black_boxes or self._command or node in self._seen_off):
+            for guest in self._guests_on(node):
+                if guest.should_run and not (guest.is_ha or guest.onboot):
+                    self.note(f"nothing records that guest {guest.vmid} was running")
+                    guest.should_run = None
+        self._seen_off.discard(node)
 
-    def fault(self, kind, text):
-        self.faults.append((kind, text))
-        self.note(f"FAULT {kind}: {text}")
-
-    def forgotten(self):
-        """Return the guests with writes that only a volume holds which is neither attached nor salvaged."""
-        found = []
-        for vmid, known in self.known.items():
-            kept = [v for key, v in self.volumes(vmid).items() if "salvage-" in key[1]]
-            kept += self.attached(vmid, self.model.owner(vmid)) if self.model.place(vmid) else []
-            if known.difference(*(volume.writes for volume in kept)):
-                found.append(vmid)
-        return found
+    def _probe(self, entry, facts):
+        observations = super()._probe(entry, facts)
+        if not self.outages.is_silent(entry.name):
+            return observations
+        silence = partial(replace, sign=ProbeSign.SILENT, why=ProbeSign.SILENT.value)
+        rounds = observations.probed.items()
+        probed = {vantage: replace(probes, results=tuple(map(silence, probes.results))) for vantage, probes in rounds}
+        return replace(observations, probed=probed)
 
     # Native changes
 
     def add(self, guest, node, targets=(), *, backup=False, prefers_home=False):
         world, vmid = self.model, guest.vmid
         self.guests[vmid] = guest
-        prefix = "base" if guest.kind == "template" else "subvol" if guest.is_ct else "vm"
-        volid = f"nas:{vmid}/vm-{vmid}-disk-0.raw" if guest.kind == "shared" else f"local-zfs:{prefix}-{vmid}-disk-0"
         text = "memory: 512\n" + "onboot: 1\n" * guest.onboot + "template: 1\n" * (guest.kind == "template")
-        text += f"{'rootfs' if guest.is_ct else 'scsi0'}: {volid},size=4G\n"
+        text += f"{'rootfs' if guest.is_ct else 'scsi0'}: {storage.create_disk(world, guest, node)},size=4G\n"
         (world.ct if guest.is_ct else world.vm)(vmid, node, text)
-        if guest.kind == "shared":
-            for contents in world.storage_contents.values():
-                contents["nas", "nfs"] += (volid[4:],)
-            world.plain_volumes["", volid] = Volume()
-        else:
-            world.add_disks(vmid)
         if guest.should_run:
             native.start(self.stage, node, vmid)
         self.wait(20.0)
@@ -207,19 +184,19 @@ class Site(memory_backend.MemoryBackend):
                     self.stage.wait_for(job.source, replication.run_job(self.stage, job))
 
     def back_up(self, vmid):
-        world = self.model
         self.wait(2.0)
-        world.backup_clock = int(self.stage.now)
-        text = re.sub(r"(?m)^(unused\d+|parent):.*\n", "", world.shared.confs[world.place(vmid)].partition("\n[")[0])
-        volid = world.backup(vmid, text.rstrip("\n") + "\n", age=0)
-        self.archives[volid.rpartition("/")[2]] = (vmid, self.attached(vmid, world.owner(vmid))[0].writes)
+        self.model.backup_clock = int(self.stage.now)
+        writes = self.ledger.attached(vmid, self.model.owner(vmid))[0].writes
+        self.ledger.archives[storage.back_up(self.model, vmid)] = (vmid, writes)
 
     def _fill_restored(self, call):
         vmid = next(int(argument) for argument in call.argv if argument.isdecimal())
-        for volume in self.attached(vmid, call.name):
-            volume.writes = self.archives[volume.origin][1]
+        storage.place_restored_disks(self.model, vmid, call.name)
+        for volume in self.ledger.attached(vmid, call.name):
+            volume.writes = self.ledger.archives[volume.origin][1]
 
     def by_hand(self, vmid, verb, rest=""):
+        """Run ``qm`` or ``pct`` on the guest's node, and return whether that has succeeded."""
         node, program = self.model.owner(vmid), "pct" if self.guests[vmid].is_ct else "qm"
         if verb == "migrate" and self.model.nodes_running(vmid):
             rest += " --restart 1" if program == "pct" else " --online 1 --with-local-disks 1"
@@ -230,29 +207,37 @@ class Site(memory_backend.MemoryBackend):
             self.note(f"failed: {error}")
             return False
         self.wait(60.0 if self.guests[vmid].is_ha else 10.0)
-        self.audit(f"{program} {verb}")
+        self.ledger.audit(f"{program} {verb}")
         return True
+
+    # Outages
 
     @property
     def up(self):
-        return [name for name, node in self.model.nodes.items() if node.is_powered]
+        """The nodes that have power and are connected."""
+        return [
+            name for name, node in self.model.nodes.items() if node.is_powered and name not in self.outages.isolated
+        ]
 
     def cut(self, node):
-        self.note(f"{node} loses power")
-        self.stage.power_off(node)
-        self.off[node] = "its power supply has failed"
+        self.ledger.is_attended = False
+        self.outages.cut_power(node)
 
     def die(self, node, seconds=300.0):
         self.cut(node)
         self.wait(seconds)
-        self.audit(f"the failure of {node}")
+        self.ledger.audit(f"the failure of {node}")
+
+    def isolate(self, node, seconds, *, is_reachable):
+        self.ledger.is_attended = False
+        self.outages.isolate(node, is_reachable=is_reachable)
+        self.wait(seconds)
+        self.ledger.audit(f"the isolation of {node}")
 
     def come_back(self, node, seconds=150.0):
-        self.note(f"{node} boots")
-        self.off.pop(node, None)
-        self.stage.power_on(node)
+        self.outages.repair(node)
         self.wait(seconds)
-        self.audit(f"the return of {node}")
+        self.ledger.audit(f"the return of {node}")
 
     # The operator
 
@@ -261,15 +246,31 @@ class Site(memory_backend.MemoryBackend):
             if not self.budget:
                 raise Pause
             self.budget -= 1
-        self.model.backup_clock, self.polls = int(self.stage.now), 0
-        self.commands += 1
+
+        def noted_answer(lines):
+            typed = answer(lines)
+            self.ledger.note_confirmation(lines, typed)
+            return typed
+
+        self.model.backup_clock, self._polls, self._command = int(self.stage.now), 0, command
+        self._progress = (changes := len(self.stage.commands_run), self.stage.now)
         self.log.append(f"$ {command}")
-        code, lines = super().on_terminal(command, answer)
-        self.log += [*(f"  {line}" for line in lines), f"  [exit code {code}]"]
-        self.code, self.screen_text = code, "\n".join(lines)
+        self.code, lines = super().on_terminal(command, noted_answer)
+        self.log += [*(f"  {line}" for line in lines), f"  [exit code {self.code}]"]
+        self._command, self.screen_text = "", "\n".join(lines)
         self.last = next((line.strip() for line in reversed(lines) if line.strip()), "")
-        self.audit(command, self.screen_text)
-        return code, lines
+        self._has_acted = len(self.stage.commands_run) > changes
+        self._seen_off |= {name for name, node in self.model.nodes.items() if not node.is_powered}
+        self.ledger.audit(command)
+        self.ledger.note_screen(lines)
+        return self.code, lines
+
+    def _bmc(self, node):
+        """The operator knows that a node is off after pvefleet has switched it off."""
+        bmc = super()._bmc(node)
+        object.__setattr__(bmc, "off", partial(self.outages.switch_off, node))
+        object.__setattr__(bmc, "on", partial(self.outages.switch_on, node))
+        return bmc
 
     def native(self, node, command):
         self.note(f"advised: {node}# {command}")
@@ -281,27 +282,38 @@ class Site(memory_backend.MemoryBackend):
         operator._typed = command
         return self.on_terminal(command, operator._answer)[0]
 
+    def _switch_off(self, node):
+        if not self.may_switch_off:
+            raise OutOfReach
+        self.outages.switch_off(node)
+
     def turn(self, wish="", *, commands=None):
-        """Follow the last lines. Return ``ok``, ``paused``, ``loop``, or ``stop`` if they leave the operator alone."""
+        """Follow the last lines, and return the ``ending`` of the :class:`Turn`."""
         self.budget = commands
-        operator = Operator(self, off=self.off, timeout=240.0, max_commands=12, answers={})
+        isolated = (node for node in self.outages.isolated if node not in self.off)
+        actions = {_ASKS_TO_POWER_OFF.format(node=node): partial(self._switch_off, node) for node in isolated}
+        operator = Operator(self, actions, off=self.off, timeout=240.0, max_commands=12)
         try:
             operator.follow(wish)
-            result = "ok" if self.code == 0 and operator.transcript.commands[-1] == STATUS else "stop"
+            if self.code == 0 and self._has_acted and operator.transcript.commands[-1] != STATUS:
+                # A resume that has succeeded needs no advice, and the operator returns to the status.
+                operator.follow()
+            if self.code == 0 and operator.transcript.commands[-1] == STATUS:
+                ending = "ok"
+            else:
+                ending = "manual" if names_manual_action(self.screen_text.splitlines()) else "stop"
         except Pause:
-            result = "paused"
+            ending = "paused"
+        except OutOfReach:
+            ending = "manual"
         except (Loop, TooManyCommands):
-            result = "loop"
+            ending = "loop"
         except DeadEnd as error:
-            self.note(str(error).partition("\n")[0])
-            result = "crash" if "has crashed" in str(error) else "stop"
+            # Any other dead end is a prompt or a native command that the harness does not know.
+            if not re.match(r".* has crashed", str(error)):
+                raise RuntimeError(str(error).partition("\n")[0]) from error
+            ending = "crash"
         self.budget = None
-        self.note(f"the turn ends: {result}")
-        return result
-
-    def down_guests(self):
-        return [g.vmid for g in self.guests.values() if g.should_run and not self.model.nodes_running(g.vmid)]
-
-    def is_rescuable(self, vmid):
-        has_copy = any(node in ("", *self.up) and "salvage-" not in name for node, name in self.volumes(vmid))
-        return has_copy or any(owner == vmid for owner, _ in self.archives.values())
+        self.turns.append(Turn(ending, self.last, tuple(self.down_guests())))
+        self.note(f"the turn ends: {ending}")
+        return ending

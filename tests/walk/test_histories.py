@@ -1,26 +1,48 @@
-"""The histories that have ended badly. ``python -m tests.walk SEED`` prints the screens of one."""
+"""Fixed histories, and the sample of the gate. ``python -m tests.walk SEED`` prints the screens of one."""
+
+from random import Random
 
 import pytest
 
 from tests.support.known_faults import known_fault
-from tests.walk.history import play
+from tests.walk.history import SHAPES, Setting, play
+from tests.walk.judge import Outcome
+
+FLAWLESS = (17, 10, 12, 7, 11, 23, 0, 41, 20, 49, 105, 22)
+FAULTY = {
+    3: "a run waits for a dead node, and then the status and run.show advise each other",
+    8: "a failback waits for a transfer whose node has died",
+    24: "a migration of a restored guest hides its old disk",
+    43: "the old disk on a returned node counts as a damaged replica",
+    46: "a guest without a copy is not owed a start",
+    52: "a second restore hides the old disk of the first",
+    61: "the status advises itself",
+    77: "the status ignores the guests that ran before a node's crash",
+    147: "the status does not report that replication has overwritten data",
+}
+_SAMPLED_SEEDS = range(10_000, 1_000_000)
 
 
-@pytest.mark.parametrize(
-    "seed",
-    [
-        15,
-        58,
-        107,
-        115,
-        *(pytest.param(seed, marks=known_fault("the status is OK with a guest down")) for seed in (97, 141)),
-        *(pytest.param(seed, marks=known_fault("the advice ends before the goal")) for seed in (13, 110)),
-        pytest.param(102, marks=known_fault("the status and run.show advise each other")),
-    ],
-)
-def test_an_operator_who_follows_the_last_lines_reaches_the_goal(seed):
-    verdict, screens = play(seed)
+def pytest_generate_tests(metafunc):
+    option = metafunc.config.option
+    if "seed" in metafunc.fixturenames:
+        fixed = [pytest.param(seed, True, id=f"fixed-{seed}") for seed in FLAWLESS]
+        fixed += [pytest.param(seed, True, id=f"fixed-{seed}", marks=known_fault(why)) for seed, why in FAULTY.items()]
+        sample = Random(option.sample_seed).sample(_SAMPLED_SEEDS, option.histories)
+        sampled = [pytest.param(seed, False, id=f"sampled-{seed}") for seed in sample]
+        metafunc.parametrize(("seed", "must_be_flawless"), fixed + sampled)
 
-    if verdict["outcome"] == "not judged":
-        pytest.fail(screens)
-    assert verdict["outcome"] == "goal", screens
+
+def test_an_operator_who_follows_the_last_lines_reaches_the_goal(seed, must_be_flawless):
+    history = play(seed)
+
+    if history.verdict.outcome is Outcome.ERROR:
+        # This is no AssertionError, so a known fault does not hide it.
+        pytest.fail(f"{history}\n{history.screens}")
+    assert history.verdict.outcome is Outcome.GOAL, f"{history}\n{history.screens}"
+    if must_be_flawless:
+        assert not history.verdict.flaws, f"{history}\n{history.screens}"
+
+
+def test_the_fixed_histories_have_every_shape():
+    assert {Setting.of_seed(seed).shape for seed in (*FLAWLESS, *FAULTY)} == SHAPES.keys()
