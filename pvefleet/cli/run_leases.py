@@ -4,30 +4,32 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import cache
 from typing import Any, TypeVar
 
 from pvefleet.cli.change import ChangeOptions, run_context_for
 from pvefleet.cli.consent import require_consent
 from pvefleet.cli.fleet import Fleet
 from pvefleet.cli.registry import call_feature
-from pvefleet.cli.stored_run import stored_lanes
+from pvefleet.cli.stored_run import stored_lanes, stored_procedure
 from pvefleet.cli.views.present import present_note
-from pvefleet.core.advice import Hint, pvefleet_step, suggest
+from pvefleet.core.advice import Fix, Hint, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement, off_statement
 from pvefleet.core.node import Node
 from pvefleet.core.statements import off_placeholder
 from pvefleet.core.task_call import TaskCall
-from pvefleet.engine import lease, lease_storage, run_report, runs
-from pvefleet.engine.journal import last_epoch
+from pvefleet.engine import journal_copies, lease, lease_storage, run_report, runs
+from pvefleet.engine.journal import last_epoch, run_state, step_history
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
 from pvefleet.engine.lanes import steps_of
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.reports.runs import RunNoteReport, RunReport
+from pvefleet.engine.reports.runs import RunNoteReport, RunReport, RunState
 from pvefleet.engine.reverts import abort_lanes
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.run_report import first_titles
 from pvefleet.engine.split_brain import find_split_brain
+from pvefleet.facts.observation import Unread
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.runs.storage import RUN_STORAGE
@@ -87,7 +89,38 @@ def release_lease(
     released = tuple(name for name in nodes if name not in still_held)
     message = f"lease released; not reverted: {'; '.join(not_reverted)}" if not_reverted else "lease released"
     report = RunNoteReport(run, message, released, tuple(name for name in nodes if name in still_held), (_STATUS,))
+    if known.runs and not still_held:
+        report = replace(report, advice=_unfinished_work(context, known.runs[0]) or report.advice)
     return with_rescue_next(report, context, nodes)
+
+
+def _unfinished_work(context: RunContext, run: KnownRun) -> Fix:
+    """Return the advice of a failed run whose node has returned, unless a later run has changed the cluster.
+
+    The run has ended while the node was down, so its own report could not see what it had left there.
+    """
+    lanes = stored_lanes(run)
+    if lanes is None or run_state(run.entries) is not RunState.PARTLY:
+        return ()
+    if later_change(run, journal_copies.read_runs(context)):
+        return ()
+    try:
+        report = run_report.build_run_report(
+            run.header, run.entries, lanes, stored_procedure(run), observe=cache(context.observe)
+        )
+    except Unread:
+        return ()
+    last = next((step for step in report.advice if step.command and step.command == report.next_command), None)
+    return report.ending_with(last).advice if last else ()
+
+
+def later_change(run: KnownRun, known: KnownRuns) -> KnownRun | None:
+    """Return a run that has acted since *run* was started."""
+    later = (other for other in known.runs if other.header.id != run.header.id and not other.is_runbook)
+    return next(
+        (other for other in later if other.header.started >= run.header.started and step_history(other.entries).acted),
+        None,
+    )
 
 
 def next_epoch(known: KnownRuns, run: str, journalled: int) -> int:
@@ -152,18 +185,21 @@ def require_down(fleet: Fleet, run: str, names: Sequence[str], off: Sequence[str
         raise Refused(f"{entry.name} holds the run's lease and is unreachable: {proof.findings[0].message}", hint=hint)
 
 
-def postponed_reverts(context: RunContext, run: KnownRun, procedure: Procedure[Any], down: Sequence[str]) -> list[str]:
+def postponed_reverts(
+    context: RunContext, known: KnownRuns, run: KnownRun, procedure: Procedure[Any], down: Sequence[str]
+) -> list[str]:
     """Return the titles of the run's revert steps if they have to wait for a repair, which the lease would block.
 
-    They wait while the lease holders *down* are offline, during a split brain, and while a node on which they act has
-    a full or read-only disk.
+    They wait while the lease holders *down* are offline, during a split brain, and while a node on which they act is
+    unreachable or has a full or read-only disk.
     """
     steps = steps_of(abort_lanes(runs.lanes_of(run.header, procedure), run.entries))
     titles = [step.title for step in steps]
-    if not titles or down:
+    acting = lease_storage.acting_nodes(steps)
+    if not titles or down or acting.intersection(unreachable_holders(context, known, run)):
         return titles
     cluster = context.observe(frozenset({RUN_STORAGE}))
-    unwritable = lease_storage.blocking_findings(cluster, lease_storage.acting_nodes(steps))
+    unwritable = lease_storage.blocking_findings(cluster, acting)
     return titles if unwritable or find_split_brain(cluster) else []
 
 

@@ -17,6 +17,7 @@ from pvefleet.cli.next_commands import resumable_without_terminal
 from pvefleet.cli.other_clusters import read_other_clusters
 from pvefleet.cli.registry import call_feature
 from pvefleet.cli.run_leases import (
+    later_change,
     lease_holders,
     next_epoch,
     postponed_reverts,
@@ -28,6 +29,7 @@ from pvefleet.cli.run_leases import (
 )
 from pvefleet.cli.run_retry import retry_run
 from pvefleet.cli.skipped_node import unresponsive_node
+from pvefleet.cli.stopped_run_advice import with_way_on
 from pvefleet.cli.stored_run import stored_lanes, stored_procedure, stored_summary
 from pvefleet.cli.views.present import present_note
 from pvefleet.cli.views.progress import progress
@@ -47,6 +49,7 @@ from pvefleet.engine.lanes import actions_of
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.run_list import RunListReport, RunRow
 from pvefleet.engine.reports.runs import PASSED, PlanReport, RunNoteReport, RunReport, RunState, ShownRun, TakenRisk
+from pvefleet.engine.run_advice import leading_to_rescue
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.runs.held_run import rescuing_run
@@ -79,21 +82,27 @@ def _orphan_lease_note(run: str, known: KnownRuns) -> str:
 
 def show_run(fleet: Fleet, run: str = "") -> ShownRun | RunNoteReport:
     """Return the details of a run; by default, of the newest run."""
-    selected = select_run(fleet, run)
-    return run_details(run_context_for(fleet), selected) if isinstance(selected, KnownRun) else selected
+    context = run_context_for(fleet)
+    known = journal_copies.read_runs(context)
+    selected = _select_run(fleet, known, run)
+    if not isinstance(selected, KnownRun):
+        return selected
+    return run_details(context, selected, unreachable=unreachable_holders(context, known, selected))
 
 
 def select_run(fleet: Fleet, run: str) -> KnownRun | RunNoteReport:
     """Return the run with this ID or prefix. If *run* is empty, return the newest run, or a note if there is none."""
-    context = run_context_for(fleet)
-    known = journal_copies.read_runs(context)
+    return _select_run(fleet, journal_copies.read_runs(run_context_for(fleet)), run)
+
+
+def _select_run(fleet: Fleet, known: KnownRuns, run: str) -> KnownRun | RunNoteReport:
     if not run and not known.runs:
         return _note_report(fleet, known, "no runs found")
-    return find_run(context, known, run) if run else known.runs[0]
+    return find_run(run_context_for(fleet), known, run) if run else known.runs[0]
 
 
-def run_details(context: RunContext, known_run: KnownRun) -> ShownRun:
-    """Return the report of a run from its journal."""
+def run_details(context: RunContext, known_run: KnownRun, *, unreachable: Sequence[str] = ()) -> ShownRun:
+    """Return the report of a run from its journal. *unreachable* are those of its nodes that did not respond."""
     notes = (
         [known_run.judgement.reason]
         if known_run.judgement.match is ClusterMatch.NOT_KNOWN and not known_run.closed
@@ -108,11 +117,8 @@ def run_details(context: RunContext, known_run: KnownRun) -> ShownRun:
         )
         report = with_fired_timers(report, runs.lanes_of(known_run.header, procedure), known_run.fired_timers)
         notes += report.notes
-    has_failed_again = any(failure.repeated for failure in report.failures)
-    if report.state is RunState.STUCK and not (known_run.is_runbook or known_run.fired_timers or has_failed_again):
-        # Status reports and refused changes lead here, so the way on is not another status report.
-        advice = tuple(step for step in report.advice if not step.is_suggestion)
-        report = replace(report, advice=advice, next_command=TaskCall("run.resume", report.id))
+        if report.state in (RunState.STUCK, RunState.STOPPED) and not known_run.fired_timers:
+            report = with_way_on(report, known_run, procedure, context, unreachable)
     if rescuer := rescuing_run(next((entry.why for entry in reversed(known_run.entries) if not entry.step), "")):
         advice = tuple(step for step in report.advice if not step.is_suggestion)
         report = replace(report, advice=advice, next_command=TaskCall("run.clean --run", report.id))
@@ -272,7 +278,8 @@ def _continue_run(
             _confirm_run_belongs_to_cluster(fleet, selected, options)
         hosts = procedure.special_hosts
         optional_nodes = selected.header.nodes if ended else (*hosts.optional_for_undo, *hosts.switched_off)
-        down = [name for name in unreachable_holders(context, known, selected) if name not in optional_nodes]
+        unreachable = unreachable_holders(context, known, selected)
+        down = [name for name in unreachable if name not in optional_nodes]
         if down and goal is RunState.CLEANED:
             require_down(fleet, run, down, off)
             optional_nodes = (*optional_nodes, *down)
@@ -283,7 +290,7 @@ def _continue_run(
         context = run_context_for(fleet, on_event, procedure=procedure, may_write=not options.plan)
         holders = lease_holders(context, known, selected, optional_nodes=optional_nodes)
         summary = stored_summary(selected, procedure)
-        pending = postponed_reverts(context, selected, procedure, down) if down or goal is RunState.CLEANED else []
+        pending = postponed_reverts(context, known, selected, procedure, down) if goal is RunState.CLEANED else []
         if pending and any(held.run == run for held in known.leases):
             if options.plan:
                 what = "the abort would release the lease, and keep the temporary settings for now"
@@ -307,6 +314,9 @@ def _continue_run(
             report = runs.resume(*takeover, risks, review)
         else:
             report = (runs.undo if goal is RunState.UNDONE else runs.clean)(*takeover, review)
+        missing = [name for name in unreachable if name not in hosts.switched_off and name in context.nodes]
+        if missing and goal is RunState.CLEANED:
+            report = leading_to_rescue(report, missing)
         if goal is RunState.CLEANED or stopped_runs.has_held_up_rescue(selected.entries):
             report = with_rescue_next(report, context, selected.header.nodes, down, off)
         if selected.fired_timers:
@@ -349,13 +359,11 @@ def _continue_runbook(
 
 def _require_latest_change(failed: KnownRun, known: KnownRuns) -> None:
     """Refuse to undo a closed run if a later run has acted, because the undo could overwrite that change."""
-    for later in known.runs:
-        is_later = later is not failed and later.header.started >= failed.header.started
-        if is_later and not later.is_runbook and step_history(later.entries).acted:
-            raise Refused(
-                f"cannot undo run {failed.header.id}: run {later.header.id} has changed the cluster since",
-                hint=suggest(TaskCall("run.show", failed.header.id)),
-            )
+    if later := later_change(failed, known):
+        raise Refused(
+            f"cannot undo run {failed.header.id}: run {later.header.id} has changed the cluster since",
+            hint=suggest(TaskCall("run.show", failed.header.id)),
+        )
 
 
 def _already_closed_error(run: KnownRun) -> Refused:

@@ -37,6 +37,7 @@ from pvefleet.model.verdict import first_unmet
 
 MAX_DIAGNOSED = 5
 _FAILED_AGAIN = remark("this has failed more than once, so another attempt alone is unlikely to help")
+_STATUS = TaskCall("cluster.status")
 _AFTER_FIX = "After you have fixed the cause"
 
 
@@ -167,9 +168,17 @@ def without_repetition(report: RunReport, status_command: str) -> RunReport:
     return replace(report, advice=(_FAILED_AGAIN, *report.advice)).ending_with(again, _closer_look(failure))
 
 
+def leading_to_rescue(report: RunReport, down: Sequence[str]) -> RunReport:
+    """Return the report of a run that has lost the nodes *down*, so that it ends with the status.
+
+    Only the status knows what the guests of those nodes need, and whether the run must be aborted first.
+    """
+    return report.ending_with(pvefleet_step(f"Show how to recover from the loss of {listed(down)}", _STATUS))
+
+
 def _closer_look(failure: StepFailure) -> NextStep:
     if failure.unreachable:
-        return pvefleet_step(f"Check the state of {listed(failure.unreachable)}", TaskCall("cluster.status"))
+        return pvefleet_step(f"Check the state of {listed(failure.unreachable)}", _STATUS)
     if not failure.nodes:
         return pvefleet_step("Show all recent changes", TaskCall("cluster.changes"))
     nodes = ",".join(failure.nodes)
@@ -188,7 +197,7 @@ def _default_command(procedure: Procedure[Any], outcome: Outcome[Any]) -> str:
     if outcome.failed or outcome.stuck or (outcome.undone and outcome.incomplete):
         return procedure.traits.status_command
     if outcome.state is RunState.CLEANED:
-        return TaskCall("cluster.status")
+        return _STATUS
     return outcome.resume_command if outcome.is_open else ""
 
 

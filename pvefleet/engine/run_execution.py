@@ -21,10 +21,11 @@ from pvefleet.engine.demands import reads_of, serving_from_one_poll
 from pvefleet.engine.identity_gates import with_identity_gates
 from pvefleet.engine.journal import TAKEN, Entry, step_history, taken_by, with_leftovers
 from pvefleet.engine.lanes import Lane
+from pvefleet.engine.lost_nodes import NodeWatch
 from pvefleet.engine.object_states import Observation
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import CLOSED, RunEvent, RunReport, RunState
-from pvefleet.engine.run_advice import MAX_DIAGNOSED, find_leftovers, without_repetition
+from pvefleet.engine.run_advice import MAX_DIAGNOSED, find_leftovers, leading_to_rescue, without_repetition
 from pvefleet.engine.run_report import (
     build_run_report,
     leaves_nothing,
@@ -58,6 +59,11 @@ def execute_run(
     steps = scheduler.number_steps(lanes)
     # The report of an undo or abort lists the run's original steps.
     shown = lanes if goal is RunState.DONE else tuple(procedure.lanes(premise_of(header, procedure)))
+    # An abort goes ahead without the nodes that are down already.
+    watched = [node.name for node in scheduler.holders] if goal is RunState.CLEANED else header.nodes
+    scheduler.node_watch = NodeWatch.for_attempt(
+        watched, shown, step_history(past), switched_off=procedure.special_hosts.switched_off, reverts=scheduler.reverts
+    )
     guarded = with_identity_gates(lanes, scheduler.expected, reverts=goal is not RunState.DONE)
     site.on_event(
         RunEvent(
@@ -117,6 +123,8 @@ def execute_run(
         # The journal alone gives the result of the run, and how to resume or abort it.
         all_notes.append(f"this advice may be incomplete: {error.message}")
         report = build_run_report(header, (*past, *scheduler.entries), shown, procedure, notes=tuple(all_notes))
+    if stops and scheduler.node_watch.down_since:
+        report = leading_to_rescue(report, sorted(scheduler.node_watch.down_since))
     if leased := [name for name in still_leased if name not in powered_off]:
         report = replace(report, advice=(_lease_not_released(", ".join(leased), run), *report.advice))
     site.on_event(RunEvent("ended", run, site.time.timestamp(), title=header.procedure, phase=current_state))

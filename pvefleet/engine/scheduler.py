@@ -35,6 +35,7 @@ from pvefleet.engine.identity_gates import ExpectedObjects
 from pvefleet.engine.journal import AWAITED, OBJECTS, Entry, Header
 from pvefleet.engine.lanes import Lane, steps_of
 from pvefleet.engine.lease import Lease
+from pvefleet.engine.lost_nodes import NodeWatch
 from pvefleet.engine.object_states import Observation
 from pvefleet.engine.poll_pacing import MANY_LANES, PollPacer
 from pvefleet.engine.poller import Poller
@@ -53,6 +54,7 @@ from pvefleet.engine.state_machine import (
     Pausing,
     Phase,
     Record,
+    Settle,
     Stopped,
     Withheld,
     drive_lane,
@@ -95,6 +97,7 @@ class Scheduler:
     split_brain: SplitBrainWatch = field(default_factory=SplitBrainWatch)
     data_guard: DataGuard = field(default_factory=DataGuard)
     expected: ExpectedObjects = field(default_factory=ExpectedObjects)
+    node_watch: NodeWatch = field(default_factory=NodeWatch)
     reverts: bool = False
     shown_steps: set[str] = field(default_factory=set)
     entries: list[Entry] = field(default_factory=list)
@@ -301,25 +304,36 @@ class Scheduler:
         time = self.context.time
         for player in players:
             player.settling = player.settling or wait_state(player.effect, time.monotonic())
-        watched = self._watch(watch_commands(players, last=last))
+        waiting = [player.settling.step for player in players if player.settling]
+        about_nodes = self.node_watch.reads(self.poller.latest, waiting)
+        # A watch command would only delay the poll that confirms the loss of a node.
+        watched = self._watch({} if self.node_watch.may_lose_node else watch_commands(players, last=last))
         if len(players) > MANY_LANES and not watched:
             ahead = all(player.lane.queued for player in players)
             time.pause(self._pace.next_delay(time.monotonic(), waiting=len(players), ahead=ahead))
         began = time.monotonic()
         cluster = poll_until_complete(
             self.poller.poll,
-            Reads().union(*(player.expected_reads(self.forecast, began) for player in players)),
-            lambda polled: Reads().union(*(self.forecast.asked(player.demand, polled) for player in players)),
+            about_nodes.union(*(player.expected_reads(self.forecast, began) for player in players)),
+            lambda polled: self.node_watch.reads(polled, waiting).union(
+                *(self.forecast.asked(player.demand, polled) for player in players)
+            ),
         )
         self.split_brain.update(cluster)
         if self.announcer:
             self.announcer.skip_unresponsive(cluster)
         now, advanced = time.monotonic(), 0
+        acting = [player.effect.step for player in players if isinstance(player.effect, Settle)]
+        self.node_watch.update(cluster, now, acting=acting)
         for player in players:
             settling = player.settling
             answer: Cluster | Verdict | None = cluster
             if settling is not None:
                 answer = settling.evaluate(cluster, began=began, now=now)
+                if answer is None and settling.passing_since is None:
+                    has_acted = isinstance(player.effect, Settle)
+                    if lost := self.node_watch.lost_by(settling.step, cluster, now, has_acted=has_acted):
+                        answer = settling.without(lost)
                 if answer is None:
                     self._emit_waiting(player, settling, now, alone=len(players) == 1)
                     continue

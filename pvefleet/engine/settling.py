@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, replace
 from math import ceil
 
-from pvefleet.core.formatting import duration
+from pvefleet.core.formatting import duration, listed
 from pvefleet.core.inventory import POLL_SECONDS
-from pvefleet.engine.state_machine import AwaitGate, Effect, Settle
+from pvefleet.engine.state_machine import AwaitGate, Effect, NodeLost, Settle
 from pvefleet.engine.steps import ActionStep, DecisionStep, Step
 from pvefleet.engine.transfer_watch import TransferWatch
 from pvefleet.facts.guests.transfers import TRANSFERS
@@ -105,6 +105,12 @@ class Settling:
                 return replace(verdict, why=self.watch.explain_timeout(verdict.why, self.timeout))
             return verdict if not verdict.met else unmet("the checks passed, but the state did not stay stable")
         return None
+
+    def without(self, lost: Sequence[str]) -> NodeLost:
+        """Return the verdict that ends the wait, because these nodes have died."""
+        verb = "appears" if len(lost) == 1 else "appear"
+        why = f"{listed(lost)} {verb} to be down: unreachable over SSH and offline in corosync"
+        return NodeLost(False, self.watch.explain_loss(why) if self.watch else why, final=True)
 
     def _how_long(self, began: float, now: float) -> str:
         if began - self.start >= _MIN_REPORTED_SECONDS:

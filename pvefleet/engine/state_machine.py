@@ -11,6 +11,8 @@ An action or a verification passes through five phases, each of which may end th
 4. *Act:* journal the intent and run the commands.
 5. *Verify:* poll until ``done`` and ``settled`` pass. If they do not, try the remedy and the verbose retry; the step is
    then *stuck*. After a transient failure, a step with a ``gate_timeout`` returns to phase 3.
+
+Every wait ends early with :class:`NodeLost` if a node that the step depends on has died.
 """
 
 from __future__ import annotations
@@ -175,6 +177,10 @@ class CutShort(Failed):
     """A command has failed, and the step's remaining commands were skipped."""
 
 
+class NodeLost(Verdict):
+    """A result of a wait: a node that the step depends on has died. The step must not act again in this attempt."""
+
+
 @dataclass(frozen=True, slots=True)
 class _Ending:
     """How a step ends: the phase to journal, and why."""
@@ -266,6 +272,8 @@ def _drive_step(step: StepWithGoal, following: Step | None, history: History) ->
         interrupted = yield from _resume(settle, is_overdue=step.id in history.overdue)
         if interrupted.met:
             return _Ending(Phase.DONE)
+        if isinstance(interrupted, NodeLost):
+            return _Ending(Phase.STUCK, interrupted.why)
 
     cluster = yield from _check_need(step, interrupted)
     if isinstance(cluster, _Ending):
@@ -415,7 +423,7 @@ def _act(step: StepWithGoal, delay: float, failure: Phase) -> Generator[Effect, 
 def _verify(settle: Settle, error: Failed | None) -> Generator[Effect, Any, Verdict]:
     """Phase 5: wait for the step's goal, and try the verbose retry if it is missed."""
     verdict = yield from _settle(_shortened(settle) if isinstance(error, CutShort) else settle)
-    if verdict.met:
+    if verdict.met or isinstance(verdict, NodeLost):
         return verdict
     return (yield from _retry_verbosely(settle, verdict))
 
@@ -429,7 +437,7 @@ def _settle(settle: Settle) -> Generator[Effect, Any, Verdict]:
     """Wait for a step's checks. If they fail and the gate of its remedy holds, run the remedy and wait once more."""
     step = settle.step
     verdict: Verdict = yield settle
-    if verdict.met or not isinstance(step, ActionStep) or step.remedy is None:
+    if verdict.met or isinstance(verdict, NodeLost) or not isinstance(step, ActionStep) or step.remedy is None:
         return verdict
     cluster = yield Observe(step, step.remedy.gate)
     if first_unmet(step.remedy.gate, cluster).met:

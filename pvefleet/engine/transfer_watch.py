@@ -74,6 +74,14 @@ class TransferWatch:
             return texts.get(vmids[0], why)
         return "; ".join((why, *(f"guest {vmid}: {text}" for vmid, text in texts.items())))
 
+    def explain_loss(self, why: str) -> str:
+        """Return *why* a step has lost a node, and what it has left running on another node."""
+        for node, transfer in self._running:
+            if not self.awaited.vmids or transfer.vmid in self.awaited.vmids:
+                running = f"the {transfer.kind} of guest {transfer.vmid} was left running"
+                return f"{why}; {running}. {_stall_advice(node, transfer)}"
+        return why
+
     def explain_timeout(self, why: str, seconds: float) -> str:
         """Return why a step has stopped waiting after *seconds* without visible progress."""
         kind = self.awaited.kind

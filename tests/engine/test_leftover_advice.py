@@ -100,8 +100,9 @@ def test_an_undo_that_leaves_a_migrate_lock_is_not_reported_as_complete(fail: Fa
 @pytest.mark.slow
 def test_a_snapshot_deletion_that_needs_force_is_aborted_instead_of_resumed_again(fail: Fail) -> None:
     run = fail("snapshot.rollback", "qm delsnapshot 100", Ending.POWER_CUT, "without disks")
+    run.stage.advance_time(100.0)
 
-    abort = run.operator.type(run.advice)
+    abort = run.operator.type(RESUME)
 
     assert abort == f"fab run.clean --run {RUN}"
     assert run.operator.type(abort) == "fab snapshot.delete 100 auto-daily-20261120-030000"
@@ -155,13 +156,14 @@ def test_resume_does_not_remove_a_guest_lock_that_the_run_does_not_own(
     fail: Fail, name: str, call: str, left: str, holder: str
 ) -> None:
     run = fail(name, call, Ending.POWER_CUT, left)
+    run.stage.advance_time(100.0)
     if holder == "another task":
         run.stage.world.task("pve01", "qmrollback", 100)
     else:
         run.stage.world.set_lock(100, "backup")
     run.stage.commands_run.clear()
 
-    run.operator.type(run.advice)
+    run.operator.type(RESUME)
 
     assert run.operator.last.state is not RunState.DONE
     assert run.stage.commands_run == []

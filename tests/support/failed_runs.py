@@ -124,7 +124,10 @@ class FailedRun:
             if not (remaining := self.deviations(*acceptable)):
                 return [line for line, _ in typed]
             command = command or (listed.pop(0) if listed else "")
-            attempt, history = (command, cluster_state(self.stage)), f"left: {remaining}\n{self.transcript}"
+            # The release of a lease that a node has kept through its outage is progress too.
+            leases = journal_copies.read_runs(self.stage.process("operator").run_context()).leases
+            state = {**cluster_state(self.stage), "leases": {lease.node for lease in leases}}
+            attempt, history = (command, state), f"left: {remaining}\n{self.transcript}"
             assert command, f"no advice; {history}"
             assert attempt not in typed, f"a loop; {history}"
             assert len(typed) < MAX_COMMANDS, f"too many commands; {history}"

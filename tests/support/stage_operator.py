@@ -126,7 +126,7 @@ class StageOperator:
         commands = _commands(advice)
         if isinstance(self.last, ClusterReport) and commands:
             self.listed.insert(0, line)
-        elif isinstance(self.last, RunReport) and self.last.state in CLOSED:
+        elif isinstance(self.last, RunNoteReport) or (isinstance(self.last, RunReport) and self.last.state in CLOSED):
             self.listed[:0] = [command for command in _commands(self.last.advice) if command not in commands]
         self.transcript += [f"    {text}" for text in (*output, f"next: {fix_text(advice)}")]
         return commands[0] if commands else ""
@@ -146,7 +146,9 @@ class StageOperator:
         if isinstance(result, ClusterReport):
             head = headline(result)
             return [f"{finding.code} {finding.message}" for finding in result.findings], head.next if head else ()
-        return [result.what if isinstance(result, RunNoteReport) else type(result).__name__], ()
+        if isinstance(result, RunNoteReport):
+            return [result.what], result.advice[-1:]
+        return [type(result).__name__], ()
 
     def _run_task(self, tokens: list[str]) -> Any:
         commands, node = ChildCommands(ns), ""

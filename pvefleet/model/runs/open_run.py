@@ -2,22 +2,49 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.core.task_traits import traits_of
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.held_run import RUNS, HeldRun
+from pvefleet.model.membership import membership, newest_corosync_conf
 
 _DEAD_NODE_RESCUES = ("cluster.expected", "guest.failover", "guest.restore")
 """The tasks that confirm that a node is down, and then borrow the lease of a run that has lost that node."""
 
 
-def lost_holders(facts: ClusterFacts, run: HeldRun) -> list[str]:
-    """Return the unreachable nodes without which *run* cannot be resumed. A reboot or shutdown expects such nodes."""
-    if traits_of(run.procedure).node_power:
+def down_nodes(facts: ClusterFacts, names: Collection[str]) -> list[str]:
+    """Return those of *names* that do not respond and have left the quorate membership.
+
+    A partition without quorum proves nothing about the other nodes, unless they cannot be quorate either.
+    """
+    silent = [node.name for node in facts.nodes if node.name in names and not node.responded]
+    if not silent:
         return []
-    return _unreachable_holders(facts, run)
+    members, record = membership(facts), newest_corosync_conf(facts)
+    if members.main is None or record is None:
+        return []
+    outside = sum(peer.votes for peer in members.peers if peer.nodeid not in members.main.members)
+    is_minority = record.conf.qdevice is None and 2 * outside <= sum(peer.votes for peer in members.peers)
+    if not (members.main.quorate or is_minority):
+        return []
+    return [name for name in silent if members.by_name(name) and not members.seen_by(name)]
+
+
+def lost_holders(facts: ClusterFacts, run: HeldRun) -> list[str]:
+    """Return the unreachable nodes without which *run* cannot be resumed.
+
+    A shutdown expects such nodes, and so does a reboot until one of its steps has failed.
+    """
+    match traits_of(run.procedure).node_power:
+        case "":
+            return _unreachable_holders(facts, run)
+        case "reboot" if run.state in ("stopped", "stuck"):
+            return down_nodes(facts, run.nodes)
+    return []
 
 
 def _unreachable_holders(facts: ClusterFacts, run: HeldRun) -> list[str]:
