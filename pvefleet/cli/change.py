@@ -169,6 +169,7 @@ def run_context_for(
         read_secret=SecretSource(fleet.environment, procedure.secrets if procedure else {}),
         poll_seconds=fleet.policy.poll_seconds,
         examine_failures=partial(call_feature, "examine_failures"),
+        back_up_nodes=partial(call_feature, "back_up_nodes"),
     )
 
 

@@ -32,6 +32,7 @@ from pvefleet.facts.task_logs import WITHOUT_OPTIONS
 _EXIT_LINE = re.compile(r"exit (\d+)")
 _IDLE_TIMES = re.compile(r"([\d.]+) ([\d.]+)")
 _ALERTS = "alerts"
+BACKUPS = "/var/lib/pvefleet/backups"
 BASE = "/var/lib/pvefleet"
 _MTIME_TOLERANCE = 0.05
 """Seconds by which a file's modification time may lag behind the clock."""

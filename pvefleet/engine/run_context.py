@@ -43,6 +43,10 @@ def _no_secret(name: str) -> bytes:
     raise ValueError(f"nobody was asked for {name}")
 
 
+def _no_backup(*_: object) -> None:
+    raise ValueError("this context cannot make the backup that the procedure requires")
+
+
 @dataclass(frozen=True, slots=True)
 class RunContext:
     """The environment of one run.
@@ -54,6 +58,8 @@ class RunContext:
         on_event: receives every progress event.
         read_secret: returns the secret that the operator has entered under the given name.
         examine_failures: journals the evidence about failed steps. It gets the scheduler, the stops and *observe*.
+        back_up_nodes: backs up the configuration before a risky change. It gets the procedure, this context, the lease
+            and its holders.
     """
 
     cluster: str
@@ -67,3 +73,4 @@ class RunContext:
     read_secret: Callable[[str], bytes] = _no_secret
     poll_seconds: float = POLL_SECONDS
     examine_failures: Callable[..., None] = lambda *_: None
+    back_up_nodes: Callable[..., None] = _no_backup

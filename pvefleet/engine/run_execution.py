@@ -12,7 +12,7 @@ from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import ExitCode, Interrupted, LocalFailure, NodeError, Superseded
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import (
-    backups,
+    guard,
     journal_copies,
     reverts,
 )
@@ -103,7 +103,9 @@ def execute_run(
         raise _interrupted(scheduler, past, lanes, goal) from error
     except LocalFailure as error:
         raise _stopped_locally(error, run) from error
-    all_notes = [*notes, *([backups.location_note(run)] if procedure.traits.keeps_backup else [])]
+    all_notes = list(notes)
+    if procedure.traits.keeps_backup:
+        all_notes.append(f"configuration backup on each node: {guard.BACKUPS}/{run}")
     all_notes += [
         f"the copy of the run journal on {name} is incomplete"
         for name in sorted(scheduler.incomplete_copies.difference(powered_off))

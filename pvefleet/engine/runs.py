@@ -14,7 +14,6 @@ from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.remote_files import run_script
 from pvefleet.engine import (
-    backups,
     guard,
     journal_copies,
     lease,
@@ -117,7 +116,7 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
         steps = [step for lane in planned.lanes for step in lane.steps]
         _require_unchanged(steps, objects, shown=planned.facts, now=current.facts, poller=poller)
         if procedure.traits.keeps_backup:
-            backups.back_up_nodes(procedure, context, run_lease, holders)
+            context.back_up_nodes(procedure, context, run_lease, holders)
         header = _header(planned, context, run_lease, holders, confirmed)
         announcer = Announcer(context, run_lease) if taken.has_alerts else None
         scheduler = Scheduler(context, run_lease, holders, poller, Forecast(current.facts), header, announcer=announcer)

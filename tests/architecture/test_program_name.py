@@ -22,7 +22,7 @@ FIXED_NAME = re.compile(rf"(?<![\w./-])pvefleet{_TASK}")
 SUBSTITUTING_CALLS = frozenset({"_", "fleet", "with_program_name", "pvefleet_step"})
 MAY_SAY_PVEFLEET = {
     "pvefleet/cli/completion_scripts.py": "completion_for substitutes the name",
-    "pvefleet/engine/backup_on_node.py": "the RESTORE file is read on a node, where the agent has this name",
+    "pvefleet/features/recovery/backup/backup_on_node.py": "the RESTORE file is read on a node, by this name",
     "pvefleet/features/runbooks/run_command.py": "a hint names the agent on a node",
 }
 

@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.errors import Refused
-from pvefleet.engine import backups as before_runs
 from pvefleet.engine import journal_copies, planning, runs
-from pvefleet.engine.backup_on_node import KEPT, keep
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.features.corosync.set_totem import SetTotem
+from pvefleet.features.recovery.backup import before_change as before_runs
+from pvefleet.features.recovery.backup.backup_on_node import KEPT, keep
 from tests.support import join_stage, joining
 from tests.support.conf_stage import make_conf_stage
 from tests.support.in_memory.process import Process

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from pvefleet.engine import journal_copies, runs
-from pvefleet.engine.backup_on_node import keep
 from pvefleet.engine.codec import encode
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.features.guests import rescue
+from pvefleet.features.recovery.backup.backup_on_node import keep
 from tests.commands.cluster import CHAIN
 from tests.commands.record import Change
 from tests.released.changes import CHANGES

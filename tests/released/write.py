@@ -19,11 +19,11 @@ from pathlib import Path
 from lab.pve.pmxcfs.memdb import Change as Put
 from lab.pve.pmxcfs.memdb import Memdb
 from lab.pve.pmxcfs.store import Store
-from pvefleet.engine.backups import backup_program
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.replay import recording
 from pvefleet.features.diagnosis.logs import command as logs
 from pvefleet.features.ha.suspended_rules import SuspendedRule
+from pvefleet.features.recovery.backup.before_change import backup_program
 from pvefleet.features.runbooks import recovery_history_command
 from pvefleet.features.runbooks.drill import PastRecovery
 from tests.released import offered

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from pvefleet.engine.backup_on_node import HOST_SETTINGS
+from pvefleet.features.recovery.backup.backup_on_node import HOST_SETTINGS
 from tests.support.config_backups import write_node
 
 _ALPHABETS = (string.ascii_lowercase, string.digits, string.ascii_letters + string.digits, string.hexdigits + "-")

@@ -24,7 +24,7 @@ MAX_ARGUMENT_BYTES = 128 * 1024
 MAIN_MODULES = (
     "features.agent.alerts.state_on_node",
     "features.agent.black_box_on_node",
-    "engine.backup_on_node",
+    "features.recovery.backup.backup_on_node",
     "engine.hide_input_program",
     "engine.tasks_on_node",
     "features.diagnosis.sources.files_program",

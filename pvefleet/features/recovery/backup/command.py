@@ -17,10 +17,10 @@ from pvefleet.core.errors import ExitCode, OutcomeUnknown, UsageError
 from pvefleet.core.node import CommandResult, Node, Outcome
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.backup_on_node import FOLDER, REQUESTED
-from pvefleet.engine.backups import backup_program
 from pvefleet.features.recovery.backup import store_command
 from pvefleet.features.recovery.backup.archive import DamagedBackup, peer_members, read_archive, with_peers
+from pvefleet.features.recovery.backup.backup_on_node import FOLDER, REQUESTED
+from pvefleet.features.recovery.backup.before_change import backup_program
 from pvefleet.features.recovery.backup.contents import Backup, describe_secrets
 from pvefleet.features.recovery.backup.encryption import DECRYPT, require_openssl
 from pvefleet.features.recovery.backup.open_command import are_same_cluster, passphrase_source

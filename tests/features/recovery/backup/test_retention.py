@@ -13,8 +13,9 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.errors import ExitCode, UsageError
-from pvefleet.engine import backup_on_node
+from pvefleet.engine.guard import BACKUPS
 from pvefleet.engine.journal import CLOSED_PATTERN
+from pvefleet.features.recovery.backup import backup_on_node
 from pvefleet.features.recovery.backup.command import backup
 from pvefleet.features.recovery.backup.retention import Download, expired_downloads, read_index
 from tests.support.config_backups import create_node_files, fleet_of
@@ -57,6 +58,7 @@ def test_backup_retention_keeps_the_backup_of_an_unfinished_run_until_the_run_is
     journal.write_text('{"step":"","phase":"undone"}\n')
     assert make_backups(node, NAMES[12:13], "cluster.set-totem") == NAMES[3:13]
     assert backup_on_node.CLOSED_ENTRY == CLOSED_PATTERN
+    assert str(backup_on_node.FOLDER) == BACKUPS
 
 
 def test_backup_retention_on_a_reinstalled_node_keeps_the_backups_of_the_old_cluster(node: Path) -> None:

@@ -20,7 +20,7 @@ _CALL = "import sys\nprint(json.dumps(keep(sys.argv[1], sys.argv[2], *map(int, s
 
 def backup_program() -> str:
     """Return the Python program that makes the backup on a node. Its arguments are those of its function ``keep``."""
-    return python_program("pvefleet.engine.backup_on_node", _CALL)
+    return python_program("pvefleet.features.recovery.backup.backup_on_node", _CALL)
 
 
 def back_up_nodes(procedure: Procedure[Any], context: RunContext, run_lease: Lease, holders: Sequence[Node]) -> None:
@@ -39,11 +39,3 @@ def back_up_nodes(procedure: Procedure[Any], context: RunContext, run_lease: Lea
         else:
             continue
         raise Refused(f"cannot back up the configuration of {outcome.node}: {why}", hint="no changes were made")
-
-
-def location_note(run: str) -> str:
-    """Return the note for a run's report that says where its backups are."""
-    # Imported late, because it loads modules that only a node needs, such as sqlite3.
-    from pvefleet.engine import backup_on_node
-
-    return f"configuration backup on each node: {backup_on_node.FOLDER}/{run}"
