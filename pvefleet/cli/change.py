@@ -170,6 +170,7 @@ def run_context_for(
         poll_seconds=fleet.policy.poll_seconds,
         examine_failures=partial(call_feature, "examine_failures"),
         back_up_nodes=partial(call_feature, "back_up_nodes"),
+        new_announcer=partial(call_feature, "new_announcer"),
     )
 
 

@@ -91,6 +91,7 @@ FUNCTIONS = {
     "rescue_after_run": "pvefleet.features.guests.rescue_after_run:rescue_command",
     "examine_failures": "pvefleet.features.diagnosis.failed_step_command:journal_failures",
     "back_up_nodes": "pvefleet.features.recovery.backup.before_change:back_up_nodes",
+    "new_announcer": "pvefleet.features.agent.alerts.announcement:Announcer",
     "anonymized_recording": "pvefleet.features.anonymize.command:AnonymizedRecording",
 }
 """The functions of features that the command line calls for any task or run."""

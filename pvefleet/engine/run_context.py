@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from pvefleet.core.inventory import POLL_SECONDS
 from pvefleet.core.node import Node, Outcome
@@ -60,6 +60,7 @@ class RunContext:
         examine_failures: journals the evidence about failed steps. It gets the scheduler, the stops and *observe*.
         back_up_nodes: backs up the configuration before a risky change. It gets the procedure, this context, the lease
             and its holders.
+        new_announcer: returns the scheduler's ``Announcer`` for this context and a lease, or None.
     """
 
     cluster: str
@@ -74,3 +75,4 @@ class RunContext:
     poll_seconds: float = POLL_SECONDS
     examine_failures: Callable[..., None] = lambda *_: None
     back_up_nodes: Callable[..., None] = _no_backup
+    new_announcer: Callable[..., Any] = lambda *_: None

@@ -23,7 +23,6 @@ from pvefleet.engine import (
     stopped_runs,
 )
 from pvefleet.engine.acceptance import Accept
-from pvefleet.engine.announcement import Announcer
 from pvefleet.engine.codec import decode, encode
 from pvefleet.engine.demands import Forecast
 from pvefleet.engine.guard import GuardStatus
@@ -118,7 +117,7 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
         if procedure.traits.keeps_backup:
             context.back_up_nodes(procedure, context, run_lease, holders)
         header = _header(planned, context, run_lease, holders, confirmed)
-        announcer = Announcer(context, run_lease) if taken.has_alerts else None
+        announcer = context.new_announcer(context, run_lease) if taken.has_alerts else None
         scheduler = Scheduler(context, run_lease, holders, poller, Forecast(current.facts), header, announcer=announcer)
         scheduler.split_brain.exempt = procedure.allowed_in_split_brain
         scheduler.data_guard = DataGuard(header.accepted, possible_moves(current.facts.ha))
@@ -337,7 +336,7 @@ def _take_over(
     holders = [node for node in holders if node.name not in taken.left_out]
     if claimed != header:
         _rewrite_header(claimed, context, run_lease, holders)
-    announcer = Announcer(context, run_lease) if taken.has_alerts else None
+    announcer = context.new_announcer(context, run_lease) if taken.has_alerts else None
     scheduler = Scheduler(
         context, run_lease, tuple(holders), Poller(context), Forecast(cluster), claimed, known.entries, announcer
     )

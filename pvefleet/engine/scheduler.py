@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from typing import Protocol
 
 from pvefleet.core.errors import Refused
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
@@ -25,7 +26,6 @@ from pvefleet.engine import (
     stale_leases,
     step_execution,
 )
-from pvefleet.engine.announcement import Announcer
 from pvefleet.engine.blockers import awaited_text
 from pvefleet.engine.cfs_locks import LockWaiter
 from pvefleet.engine.commands import Command
@@ -47,6 +47,7 @@ from pvefleet.engine.split_brain import SplitBrainWatch
 from pvefleet.engine.state_machine import (
     Act,
     Delayed,
+    Effect,
     Failed,
     History,
     NotRun,
@@ -69,6 +70,14 @@ from pvefleet.model.nodes.identity import identity_findings
 from pvefleet.model.verdict import Verdict
 
 _WRITE_TIMEOUT = 10.0
+
+
+class Announcer(Protocol):
+    """Follows a run, and tells the nodes what its steps are about to cause."""
+
+    def begin(self, lanes: Sequence[Lane], history: History) -> None: ...
+    def skip_unresponsive(self, cluster: Cluster) -> None: ...
+    def update(self, effects: Iterable[Effect | None], holders: Sequence[Node]) -> None: ...
 
 
 @dataclass

@@ -11,7 +11,6 @@ from typing import Any
 
 from pvefleet.cli.objectives import objectives_of, with_installed_objectives
 from pvefleet.core.inventory import Policy
-from pvefleet.engine.announcement import read_announcement
 from pvefleet.engine.blockers import awaited_guests
 from pvefleet.engine.codec import encode
 from pvefleet.engine.journal import read_entries, read_header, step_failures
@@ -29,6 +28,7 @@ from pvefleet.facts.runs.held_run import FOLDER, RUNS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.section import ParsedSection, PollAnswers
 from pvefleet.facts.sources import ParseCache
+from pvefleet.features.agent.alerts.announcement import read_announcement
 from pvefleet.features.agent.alerts.settings import load_settings
 from pvefleet.features.agent.alerts.state import parse_state
 from pvefleet.features.agent.alerts.state_on_node import serve

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.runs import RUN_IN_PROGRESS, RUN_UNFINISHED
 from pvefleet.core.formatting import span
-from pvefleet.engine.announcement import MAX_SILENCE, Announced, Announcement
 from pvefleet.engine.journal import TAKEN
 from pvefleet.facts.runs.held_run import HeldRun
+from pvefleet.features.agent.alerts.announcement import MAX_SILENCE, Announced, Announcement
 from pvefleet.features.agent.alerts.causes import Located
 from pvefleet.model.cluster import Cluster
 

@@ -11,10 +11,10 @@ from typing import Any
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.node import Node
 from pvefleet.core.node_runtime.programs import python_program
-from pvefleet.engine.announcement import read_announcement
 from pvefleet.engine.codec import decode
 from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY
 from pvefleet.features.agent.alerts import state_on_node
+from pvefleet.features.agent.alerts.announcement import read_announcement
 from pvefleet.features.agent.alerts.run_silence import AnnouncementCopy
 from pvefleet.features.agent.alerts.state import AlertState, merge_states, parse_state, serialize_state
 from pvefleet.features.agent.alerts.stopped_runbooks import RunbookCopy

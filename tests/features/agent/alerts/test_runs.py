@@ -12,8 +12,8 @@ import pytest
 
 from pvefleet.core.findings.links import LINK_FLAPPED
 from pvefleet.engine import expected_findings, planning, runs
-from pvefleet.engine.announcement import Announced, Announcement, read_announcement
 from pvefleet.engine.reports.runs import RunState
+from pvefleet.features.agent.alerts.announcement import Announced, Announcement, read_announcement
 from pvefleet.features.agent.alerts.run_silence import AnnouncementCopy
 from pvefleet.features.corosync.restart_corosync import RestartCorosync
 from pvefleet.features.maintenance.reboot_nodes import Reboot
