@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from pvefleet.core.inventory import POLL_SECONDS
 from pvefleet.core.node import Node, Outcome
@@ -43,6 +43,10 @@ def _no_secret(name: str) -> bytes:
     raise ValueError(f"nobody was asked for {name}")
 
 
+def _no_backup(*_: object) -> None:
+    raise ValueError("this context cannot make the backup that the procedure requires")
+
+
 @dataclass(frozen=True, slots=True)
 class RunContext:
     """The environment of one run.
@@ -54,6 +58,9 @@ class RunContext:
         on_event: receives every progress event.
         read_secret: returns the secret that the operator has entered under the given name.
         examine_failures: journals the evidence about failed steps. It gets the scheduler, the stops and *observe*.
+        back_up_nodes: backs up the configuration before a risky change. It gets the procedure, this context, the lease
+            and its holders.
+        new_announcer: returns the scheduler's ``Announcer`` for this context and a lease, or None.
     """
 
     cluster: str
@@ -67,3 +74,5 @@ class RunContext:
     read_secret: Callable[[str], bytes] = _no_secret
     poll_seconds: float = POLL_SECONDS
     examine_failures: Callable[..., None] = lambda *_: None
+    back_up_nodes: Callable[..., None] = _no_backup
+    new_announcer: Callable[..., Any] = lambda *_: None

@@ -12,7 +12,7 @@ from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import ExitCode, Interrupted, LocalFailure, NodeError, Superseded
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import (
-    backups,
+    guard,
     journal_copies,
     reverts,
 )
@@ -21,10 +21,11 @@ from pvefleet.engine.demands import reads_of, serving_from_one_poll
 from pvefleet.engine.identity_gates import with_identity_gates
 from pvefleet.engine.journal import TAKEN, Entry, step_history, taken_by, with_leftovers
 from pvefleet.engine.lanes import Lane
+from pvefleet.engine.lost_nodes import NodeWatch
 from pvefleet.engine.object_states import Observation
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import CLOSED, RunEvent, RunReport, RunState
-from pvefleet.engine.run_advice import MAX_DIAGNOSED, find_leftovers, without_repetition
+from pvefleet.engine.run_advice import MAX_DIAGNOSED, find_leftovers, leading_to_rescue, without_repetition
 from pvefleet.engine.run_report import (
     build_run_report,
     leaves_nothing,
@@ -58,6 +59,11 @@ def execute_run(
     steps = scheduler.number_steps(lanes)
     # The report of an undo or abort lists the run's original steps.
     shown = lanes if goal is RunState.DONE else tuple(procedure.lanes(premise_of(header, procedure)))
+    # An abort goes ahead without the nodes that are down already.
+    watched = [node.name for node in scheduler.holders] if goal is RunState.CLEANED else header.nodes
+    scheduler.node_watch = NodeWatch.for_attempt(
+        watched, shown, step_history(past), switched_off=procedure.special_hosts.switched_off, reverts=scheduler.reverts
+    )
     guarded = with_identity_gates(lanes, scheduler.expected, reverts=goal is not RunState.DONE)
     site.on_event(
         RunEvent(
@@ -97,7 +103,9 @@ def execute_run(
         raise _interrupted(scheduler, past, lanes, goal) from error
     except LocalFailure as error:
         raise _stopped_locally(error, run) from error
-    all_notes = [*notes, *([backups.location_note(run)] if procedure.traits.keeps_backup else [])]
+    all_notes = list(notes)
+    if procedure.traits.keeps_backup:
+        all_notes.append(f"configuration backup on each node: {guard.BACKUPS}/{run}")
     all_notes += [
         f"the copy of the run journal on {name} is incomplete"
         for name in sorted(scheduler.incomplete_copies.difference(powered_off))
@@ -117,6 +125,8 @@ def execute_run(
         # The journal alone gives the result of the run, and how to resume or abort it.
         all_notes.append(f"this advice may be incomplete: {error.message}")
         report = build_run_report(header, (*past, *scheduler.entries), shown, procedure, notes=tuple(all_notes))
+    if stops and scheduler.node_watch.down_since:
+        report = leading_to_rescue(report, sorted(scheduler.node_watch.down_since))
     if leased := [name for name in still_leased if name not in powered_off]:
         report = replace(report, advice=(_lease_not_released(", ".join(leased), run), *report.advice))
     site.on_event(RunEvent("ended", run, site.time.timestamp(), title=header.procedure, phase=current_state))
