@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 
-from pvefleet.engine import backup_on_node, expected_findings
+from pvefleet.engine import expected_findings, guard
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import NothingToDo, Procedure, Secrets, Traits
@@ -43,8 +43,8 @@ _RESTORE = f"""\
 set -u
 [ -n "$1" ] || exec pvenode cert delete 1
 name=$(uname -n)
-for folder in $(ls -r {backup_on_node.FOLDER}); do
-  old={backup_on_node.FOLDER}/$folder/etc/pve/nodes/${{name%%.*}}/pveproxy-ssl
+for folder in $(ls -r {guard.BACKUPS}); do
+  old={guard.BACKUPS}/$folder/etc/pve/nodes/${{name%%.*}}/pveproxy-ssl
   [ -r "$old.pem" ] || continue
   if [ "$(openssl x509 -noout -fingerprint -sha256 -in "$old.pem" | cut -d = -f 2)" = "$1" ]; then
     exec pvenode cert set "$old.pem" "$old.key" --force 1 --restart 1

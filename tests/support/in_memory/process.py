@@ -16,7 +16,9 @@ from pvefleet.facts.base import BASE
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.quorum.qnetd import QNETD
 from pvefleet.facts.section import Login, Reads, Section
+from pvefleet.features.agent.alerts.announcement import Announcer
 from pvefleet.features.diagnosis.failed_step_command import journal_failures
+from pvefleet.features.recovery.backup.before_change import back_up_nodes
 from pvefleet.model.cluster import Cluster
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World, WorldConnection
@@ -90,6 +92,8 @@ class Process:
             owner="somebody@somewhere",
             on_event=self.events.append,
             examine_failures=journal_failures,
+            back_up_nodes=back_up_nodes,
+            new_announcer=Announcer,
         )
 
     def _observe(self, reads: Reads) -> Cluster:
