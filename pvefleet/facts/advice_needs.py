@@ -9,9 +9,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from pvefleet.facts.agent.black_box import BLACK_BOX
-from pvefleet.facts.agent.boot_records import TASK_HISTORY
+from pvefleet.facts.agent.boot_records import BOOT_RECORDS, TASK_HISTORY
 from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
@@ -34,6 +34,7 @@ from pvefleet.facts.storage.zfs import ZFS
 RECENT_BOOT_SECONDS = 6 * 3600.0
 """For this long after a node's boot, the status looks for the guests that HA has recovered from the node."""
 _FENCING_SECONDS = 60.0
+_DAY = 86400.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +106,9 @@ def _may_owe_a_guest(facts: ClusterFacts) -> bool:
         owners.update((guest.vmid, guest.node) for guest in (owned.guests if owned else ()))
         running.update(processes.running if processes else ())
     starts = {entry.vmid for entry in entries if entry.is_start}
-    away = {entry.vmid for entry in entries if entry.is_away(owners.get(entry.vmid, "")) or entry.volumes_elsewhere}
+    away = {entry.vmid for entry in entries if entry.is_away(owners.get(entry.vmid, ""))}
+    away |= {entry.vmid for entry in entries if entry.volumes and owners.get(entry.vmid) != entry.home}
+    away |= {entry.vmid for entry in entries if entry.volumes_elsewhere}
     return not owners.keys().isdisjoint(holds | (starts - running) | away)
 
 
@@ -129,6 +132,24 @@ def _has_an_ha_node_crashed(facts: ClusterFacts) -> bool:
         for ha, machine in members
         if ha and machine
     )
+
+
+def has_crashed_recently(node: NodeFacts) -> bool:
+    """Check that the node has booted within a day, and had not stopped its guests in the hours before."""
+    ha, machine = node.get(HA), node.machine.or_none
+    if ha is None or machine is None or machine.uptime >= _DAY:
+        return False
+    return ha.stopped_all_at < machine.clock - machine.uptime - RECENT_BOOT_SECONDS
+
+
+def _may_have_lost_a_guest_in_a_crash(facts: ClusterFacts) -> bool:
+    """Check for a stopped guest on a crashed node. Only the agent knows whether it was running."""
+    for node in facts.responding_nodes if any(node.agent for node in facts.responding_nodes) else ():
+        owned, processes = node.guests_owned.or_none, node[GUESTS].processes.or_none
+        own = {guest.vmid for guest in owned.guests if guest.node == node.pve_name} if owned else set()
+        if processes and own.difference(processes.running) and has_crashed_recently(node):
+            return True
+    return False
 
 
 def _has_a_restart_loop(facts: ClusterFacts) -> bool:
@@ -159,6 +180,7 @@ START_UNLOCKED_GUEST = AdviceNeed((GUESTS, HELD_GUESTS), _has_a_lock_without_tas
 CONFIRM_OWED_GUEST = AdviceNeed((GUEST_CONFIGS, TASK_HISTORY), _may_owe_a_guest)
 FIND_OLD_VOLUMES = AdviceNeed((LOCAL_VOLUMES, ZFS, REPLICATION), _may_have_old_volumes)
 FIND_RECOVERED_GUESTS = AdviceNeed((HA_RECOVERIES, GUEST_CONFIGS, TASK_HISTORY), _has_an_ha_node_crashed)
+FIND_CRASHED_GUESTS = AdviceNeed((BOOT_RECORDS, GUEST_CONFIGS, TASK_HISTORY), _may_have_lost_a_guest_in_a_crash)
 RECONNECT_NODE = AdviceNeed((ISOLATION,))
 START_SERVICE = AdviceNeed((UNIT_JOURNALS,))
 END_RESTART_LOOP = AdviceNeed((LOOP_JOURNALS,), _has_a_restart_loop)
@@ -167,6 +189,6 @@ RUN_A_CHANGE = AdviceNeed((RUNS,))
 NEEDS = (
     *(POWER_ON_NODE, START_UNLOCKED_GUEST, RECONNECT_NODE, START_SERVICE, RUN_A_CHANGE),
     *(REPAIR_JOB, REPAIR_START, REPAIR_MIGRATION, REPAIR_BACKUP, REPAIR_STORAGE, SALVAGE_DATA, CONFIRM_OWED_GUEST),
-    *(FIND_OLD_VOLUMES, FIND_RECOVERED_GUESTS, END_RESTART_LOOP, WAIT_FOR_COROSYNC),
+    *(FIND_OLD_VOLUMES, FIND_RECOVERED_GUESTS, FIND_CRASHED_GUESTS, END_RESTART_LOOP, WAIT_FOR_COROSYNC),
 )
 IN_FIRST_POLL = frozenset(section for need in NEEDS if need.occurs is None for section in need.sections)

@@ -27,6 +27,15 @@ START_OWED = Kind(
     pvefleet_step("discard the start", TaskCall("guest.start {vmids} --discard"), condition="If they should stay off"),
 )
 
+DOWN_SINCE_CRASH = Kind(
+    "HLD-W-0004",
+    "guests have been down since their node crashed",
+    "The black box and the task history show that these guests were running when their node went down without a "
+    "shutdown. They have neither onboot nor HA, so nothing has started them. This ends a day after the boot.",
+    pvefleet_step("Start the guests", TaskCall("guest.start {vmids}")),
+    acceptable=True,
+)
+
 HOLD_OF_DELETED_GUEST = Kind(
     "HLD-W-0003",
     "the hold of a deleted guest has left changes in backup jobs",

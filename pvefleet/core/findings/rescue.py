@@ -37,6 +37,16 @@ RECOVERED_BY_HA = Kind(
 )
 
 
+RECOVERED_DATA_OVERWRITTEN = Kind(
+    "FOV-I-0042",
+    "replication has overwritten the unreplicated data of recovered guests",
+    "HA started the guests from their replicas. Their node then returned, and replication to it ran before its disks "
+    "were salvaged. What the guests wrote between their last replication and the failure is on no disk, unless a "
+    "backup from that time has it. This note ends six hours after the node's boot.",
+    pvefleet_step("List the copies that remain", TaskCall("guest.backups {vmids}")),
+)
+
+
 def failover_command(node: str) -> TaskCall:
     """Return the command that starts the guests of the dead *node* elsewhere. It shows its plan before it asks."""
     return TaskCall("guest.failover", node)

@@ -82,26 +82,22 @@ def _way_back(before: Record, node: str, failed_at: int, move: Record | None) ->
 
 
 def forget(files: Files, vmids: Iterable[int], *, start: bool = False, home: bool = False, node: str = "") -> None:
-    """Forget the guests' *start*, their *home*, or their old volumes on a *node* other than their home."""
+    """Forget the guests' *start*, their *home*, or their old volumes on a *node* that they do not fail back to."""
     record, configs = read_record(files, RECORD), files.guest_configs()
     for vmid in vmids:
         guest, owner = record["guests"].pop(str(vmid), {}), _owner(configs, vmid)
         guest["start"] = guest.get("start", True) and not start
         guest.get("volumes_elsewhere", {}).pop(node, None)
-        if home:
+        if home or node == guest.get("home"):
             guest.pop("volumes", None)
             guest |= {"home": owner, "target": owner, "failed_node": ""}
         is_away = guest.get("home") != owner and owner in (guest.get("target"), *guest.get("left_at", ()))
-        has_volumes = any(name != owner for name in guest.get("volumes_elsewhere", ()))
-        # The entry of a guest on its failed node keeps a later command from recording the start again.
-        if owner and "by" in guest and (guest["start"] or is_away or has_volumes or _is_stranded(files, guest, owner)):
+        has_volumes = {*guest.get("volumes_elsewhere", ()), *([guest["home"]] if "volumes" in guest else ())} - {owner}
+        # The entry of a guest on its failed node shows that its start was discarded.
+        is_discarded = start and guest.get("failed_node") == owner
+        if owner and "by" in guest and (guest["start"] or is_away or has_volumes or is_discarded):
             record["guests"][str(vmid)] = guest
     write_record(files, RECORD, record)
-
-
-def _is_stranded(files: Files, guest: Record, owner: str) -> bool:
-    members = json.loads(files.read(".members") or "{}").get("nodelist", {})
-    return guest.get("failed_node") == owner and not members.get(owner, {}).get("online", True)
 
 
 def _owner(configs: Mapping[int, str], vmid: int) -> str:

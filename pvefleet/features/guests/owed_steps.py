@@ -85,7 +85,7 @@ def record_failure_step(node: str, failure: NodeFailure, *, id: str = "record") 
 
 
 def forget_volumes_step(node: str, vmid: int) -> ActionStep:
-    """Return the step that removes the guest's salvaged volumes on *node*, which is not its home, from the record."""
+    """Return the step that removes the guest's salvaged volumes on *node* from the record."""
     done = partial(_are_volumes_forgotten, node=node, vmid=vmid)
     title = f"record that the old disks of guest {vmid} on {node} are saved"
     return _step(f"forget/{vmid}", title, node, ("salvaged", str(vmid)), done)
@@ -141,7 +141,7 @@ def _is_failure_recorded(cluster: Cluster, *, node: str, failure: NodeFailure) -
 def _are_volumes_forgotten(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
     member = cluster.node(node)
     entry = member.owed_starts.value.get(vmid)
-    is_recorded = entry is not None and member.pve_name in entry.volumes_elsewhere
+    is_recorded = entry is not None and bool(entry.volumes_on(member.pve_name))
     return unmet(f"the old disks of guest {vmid} are still recorded") if is_recorded else MET
 
 

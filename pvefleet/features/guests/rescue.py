@@ -1,8 +1,8 @@
 """How far the rescue of each guest of a failed node has come, and which command comes next.
 
 A guest has left a node only if something shows that: the record of the intended state (:mod:`.model.guests.owed`), the
-black box while the node is down, the CRM's journal (:mod:`.guests.ha_recoveries`), or disks there that the guest has
-written to. All are in the cluster, so the stage is the same on every workstation.
+black box or replication.cfg while the node is down, the CRM's journal (:mod:`.guests.ha_recoveries`), or disks there
+that the guest has written to. All are in the cluster, so the stage is the same on every workstation.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from pvefleet.model.guests import owed
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.nodes.black_box import last_seen_guests
 from pvefleet.model.replicas import unsalvaged
-from pvefleet.model.replicas.jobs import ReplicationView, template_vmids
+from pvefleet.model.replicas.jobs import ReplicationView, effective_target, template_vmids
 from pvefleet.model.replicas.unreplicated import disable_command
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ class RescuedGuest:
         enabled_job: the job that would overwrite the guest's old data when *home* returns; empty if there is none.
         is_optional: HA has recovered the guest on shared storage, and the cluster is healthy without a failback.
         is_home_down: *home* is not a member yet.
-        fails_back: False if the guest came to *home* only because of an earlier failure.
+        fails_back: False if the guest came to *home* because of an earlier failure, or has migrated since.
     """
 
     vmid: int
@@ -97,7 +97,8 @@ def rescued_guests(cluster: Cluster) -> Mapping[int, RescuedGuest]:
         return {}
     view, recorded = cluster.replication, owed.owed_failbacks(cluster)
     recovered = dict(ha_recoveries.recovered_guests(cluster))
-    homes = {**dict(_homes_by_disks(cluster)), **recovered, **dict(_homes_by_black_box(cluster, view)), **recorded}
+    by_source = {vmid: node for vmid, node in _homes_by_job_source(view) if node in _dead_nodes(cluster)}
+    homes = by_source | dict(homes_by_disks(cluster)) | recovered | dict(_homes_by_black_box(cluster, view)) | recorded
     if homes:
         # These guests need a restore or a recovery from a replica, and have findings of their own.
         excluded = {*owed.held_guests(cluster).or_else(()), *guests_without_disks(cluster)}
@@ -116,17 +117,17 @@ def rescued_guests(cluster: Cluster) -> Mapping[int, RescuedGuest]:
 
 
 @cached_per_facts
-def _left_after_second_failure(cluster: Cluster) -> tuple[RescuedGuest, ...]:
-    """Return each guest with each failed node, other than its home, that is still down or has its old disks."""
+def _left_without_failback(cluster: Cluster) -> tuple[RescuedGuest, ...]:
+    """Return each guest with each failed node that it does not fail back to, while that is down or has its disks."""
     cluster, found = with_advice_facts(cluster), []
     for vmid, node in owed.departures(cluster) if cluster.quorate_nodes else ():
         entry, name = owed.recorded_entry(cluster, vmid), cluster.names.in_cluster(node)
         owner = cluster.reported_owner(vmid)
-        if entry is None or name == entry.home or not cluster.is_quorate_member(owner):
+        if entry is None or owed.owed_failbacks(cluster).get(vmid) == node or not cluster.is_quorate_member(owner):
             continue
         if cluster.is_quorate_member(node) and _has_old_data(cluster, vmid, node):
             found.append(RescuedGuest(vmid, node, owner, Stage.BACK, True, is_home_down=False, fails_back=False))
-        elif not cluster.is_quorate_member(node) and name == entry.failed_node:
+        elif not cluster.is_quorate_member(node) and name == entry.failed_node != entry.home:
             found.append(RescuedGuest(vmid, node, owner, Stage.RUNNING, True, fails_back=False))
     return tuple(found)
 
@@ -152,7 +153,12 @@ def _homes_by_black_box(cluster: Cluster, view: ReplicationView) -> Iterator[tup
         yield from ((vmid, node) for vmid in last_seen_guests(cluster, node) if view.node_of(vmid) not in ("", node))
 
 
-def _homes_by_disks(cluster: Cluster) -> Iterator[tuple[int, str]]:
+def _homes_by_job_source(view: ReplicationView) -> Iterator[tuple[int, str]]:
+    """Yield each guest that is on the target of its job, with the node that replication.cfg records as its owner."""
+    return ((job.guest, job.source) for job in view.jobs if job.source and effective_target(view, job) == job.source)
+
+
+def homes_by_disks(cluster: Cluster) -> Iterator[tuple[int, str]]:
     """Yield each guest with a member that has disks on which it has run, unless the record explains them."""
     for vmid, node in _unsalvaged(cluster) if _were_volumes_read(cluster) else ():
         copies = () if (vmid, node) in owed.departures(cluster) else spare_copies(cluster, vmid)
@@ -230,7 +236,7 @@ def start_command(vmids: Collection[int]) -> TaskCall:
 
 def moved_guests(cluster: Cluster, home: str = "") -> list[RescuedGuest]:
     """Return the rescued guests that have left the node *home*, or any failed node."""
-    guests = (*rescued_guests(cluster).values(), *_left_after_second_failure(cluster))
+    guests = (*rescued_guests(cluster).values(), *_left_without_failback(cluster))
     return [guest for guest in guests if guest.node != guest.home and home in ("", guest.home)]
 
 

@@ -13,13 +13,16 @@ from pvefleet.core.findings.rescue import (
     FAIL_BACK,
     FAILBACK_PENDING,
     RECOVERED_BY_HA,
+    RECOVERED_DATA_OVERWRITTEN,
     SALVAGE,
     salvage_command,
 )
-from pvefleet.core.formatting import listed
+from pvefleet.core.formatting import listed, selector_for
 from pvefleet.facts.advice_needs import RECENT_BOOT_SECONDS
+from pvefleet.features.guests.ha_recoveries import overwritten_guests
 from pvefleet.features.guests.rescue import RescuedGuest, Stage, moved_guests, start_command
 from pvefleet.features.guests.steps.gates import format_vmids
+from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.old_volumes import old_volumes
 from pvefleet.model.replicas.jobs import effective_target
@@ -40,6 +43,12 @@ def failback_findings(cluster: Cluster) -> Iterator[Finding]:
         if machine and machine.uptime < RECENT_BOOT_SECONDS:
             message = f"HA has recovered {format_vmids(vmids)} from {home}, which is back"
             yield RECOVERED_BY_HA.finding(home, message, affected=vmids)
+    for node, machine in cluster.machines.items():
+        if machine.uptime < RECENT_BOOT_SECONDS and (
+            vmids := sorted(overwritten_guests(with_advice_facts(cluster), node))
+        ):
+            message = f"replication has overwritten the unreplicated data of {format_vmids(vmids)} on {node}"
+            yield RECOVERED_DATA_OVERWRITTEN.finding(node, message, affected=vmids, vmids=selector_for(vmids))
 
 
 def _by_returned_node(cluster: Cluster) -> Mapping[str, Sequence[RescuedGuest]]:

@@ -42,6 +42,7 @@ from pvefleet.features.ha.checks import ha_findings, ha_summary
 from pvefleet.features.replication.status import replication_findings, replication_summary
 from pvefleet.features.reporting.cluster_findings import cluster_findings
 from pvefleet.features.reporting.fields import common_fields
+from pvefleet.features.status.crashed_guests import crashed_guest_findings
 from pvefleet.features.status.guest_rows import guest_rows
 from pvefleet.features.status.report import (
     LinksReport,
@@ -149,7 +150,8 @@ def status_findings(
     add(endangered_guest_findings)
     blocked = [_owner(finding) for finding in found if finding.code in _CAUSES[ONBOOT_START_FAILED]]
     add(lambda _: missed_onboot_findings(cluster, [int(vmid) for vmid in blocked if vmid.isdecimal()]))
-    add(owed_guest_findings, leftover_test_findings, kernel_findings, agent_findings, last_seen_findings)
+    add(owed_guest_findings, crashed_guest_findings)
+    add(leftover_test_findings, kernel_findings, agent_findings, last_seen_findings)
     found = list(with_start_first(cluster, found))
     return _merge_into_failed_runs(_merge_consequences(with_start_as_fix(found)), stopped_runs_by_guest(cluster))
 

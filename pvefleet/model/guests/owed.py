@@ -147,6 +147,12 @@ def recorded_entry(cluster: Cluster, vmid: int) -> OwedStart | None:
     return None if entry is None or _is_gone(cluster, entry) else entry
 
 
+def is_given_up(cluster: Cluster, vmid: int, node: str) -> bool:
+    """Check that the operator has discarded the start that the guest was owed after the failure of *node*."""
+    entry = recorded_entry(cluster, vmid)
+    return entry is not None and not entry.is_start and entry.failed_node == cluster.names.in_cluster(node)
+
+
 def was_restored_from(cluster: Cluster, vmid: int, node: str) -> bool:
     """Check that the guest was restored elsewhere while its *node* was down, even if it has migrated since."""
     entry = recorded_entry(cluster, vmid)

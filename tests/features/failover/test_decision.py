@@ -80,7 +80,8 @@ def test_failover_does_not_silently_roll_back_unreplicated_data_of_a_former_owne
 
     world.cfg = (world.cfg or "").replace("\ttarget pve03\n", "\ttarget pve03\n\tdisable\n")
 
-    assert reasons_to_stay(decide(world)) == {100: "the replica on pve03 was modified after the last replication"}
+    (guest,) = decide(world).going
+    assert (guest.back, guest.kept_from) == ((), ("rpool/data/vm-100-disk-0",))
 
 
 def test_failover_lists_changes_made_after_the_last_replication_with_their_fixes(world: World) -> None:

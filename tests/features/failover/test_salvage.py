@@ -186,7 +186,9 @@ def test_writes_on_the_former_owner_are_kept_after_ha_moved_the_guest_without_di
 
     start(stage, SWITCHOVER)
 
-    assert (stage.world.running_on, {volume.written for volume in volumes}) == ({100: "pve03"}, {2**20})
+    assert stage.world.running_on == {100: "pve03"}
+    assert all(volume.names[-1].startswith("salvage-") for volume in volumes)
+    assert not [argv for _, argv in stage.commands if "rollback" in argv]
 
 
 def test_a_snapshot_that_only_the_former_owner_has_is_not_rolled_back(stage: Stage) -> None:

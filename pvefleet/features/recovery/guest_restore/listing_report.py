@@ -52,7 +52,7 @@ class ListedCopy:
     Attributes:
         kind: ``attached``, ``replica``, ``former-owner`` or ``salvaged``.
         node: the node that has the copy.
-        taken_at: up to when the copy has all writes, in UTC and ISO 8601; null if it is attached, or if that is unknown.
+        taken_at: the time of its data, in UTC and ISO 8601; null if it is attached, or if that is unknown.
         age_seconds: the time since then.
         volumes: its datasets or volume IDs.
         complete: whether it has all local disks of the guest.

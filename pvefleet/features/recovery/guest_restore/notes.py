@@ -128,8 +128,8 @@ def kept_notes(guests: Sequence[RestoredGuest], key: str) -> Iterator[NextStep]:
         yield pvefleet_step(
             f"the old volumes on {node} are unchanged; when it is back, save them", salvage_command(node)
         )
-        moved = [(guest.node, guest.way_back) for guest in guests if guest.old and guest.old.node == node]
-        homes = {way_back.home or node for target, way_back in moved if way_back and way_back.home != target}
+        ways = [(guest.node, guest.way_back) for guest in guests if guest.old and guest.old.node == node]
+        homes = {way_back.home or node for target, way_back in ways if way_back and way_back.home != target}
         yield from (pvefleet_step("then fail back the guests", failback_command(home)) for home in sorted(homes))
 
 

@@ -36,18 +36,20 @@ def pool_of(written: int = 0, **snapshots: tuple[str, ...]) -> Pool:
 @pytest.mark.parametrize(
     ("pool", "expected"),
     [
-        (pool_of(a=(NEW,), b=(NEW,)), Copy("", 1900, NEW)),
-        (pool_of(a=("before-upgrade", NEW), b=(NEW,)), Copy("", 1900, NEW)),
-        (pool_of(a=(OLD, NEW), b=(OLD,)), Copy("", 1000, OLD, newer_datasets=("rpool/data/a",))),
+        (pool_of(a=(NEW,), b=(NEW,)), Copy(time=1900, snapshot=NEW)),
+        (pool_of(a=("before-upgrade", NEW), b=(NEW,)), Copy(time=1900, snapshot=NEW)),
+        (pool_of(a=(OLD, NEW), b=(OLD,)), Copy(time=1000, snapshot=OLD, newer_datasets=("rpool/data/a",))),
         (pool_of(a=(OLD, "by-hand"), b=(OLD,)),
-         Copy("", 1000, OLD, newer_datasets=("rpool/data/a",), newer_snapshots=("by-hand",))),
-        (pool_of(a=(OLD, OTHER, NEW), b=(OLD, OTHER)), Copy("", 1500, OTHER, newer_datasets=("rpool/data/a",))),
+         Copy(time=1000, snapshot=OLD, newer_datasets=("rpool/data/a",), newer_snapshots=("by-hand",))),
+        (pool_of(a=(OLD, OTHER, NEW), b=(OLD, OTHER)),
+         Copy(time=1500, snapshot=OTHER, newer_datasets=("rpool/data/a",))),
         (pool_of(a=(OLD,), b=(NEW,)), Copy("the replica's disks have no replication snapshot in common")),
         (pool_of(a=("by-hand",), b=("by-hand",)),
          Copy("the replica's disks have no replication snapshot in common")),
-        (pool_of(a=(NEW,)), Copy("the replica is missing disk scsi1")),
+        (pool_of(a=(NEW,)), Copy("the replica is missing disk scsi1", 1900, missing=("scsi1",), snapshot=NEW)),
         (pool_of(c=(NEW,)), Copy("no replica of the guest's disks")),
-        (pool_of(512, a=(NEW,), b=(NEW,)), Copy("", 1900, NEW, modified_datasets=("rpool/data/a", "rpool/data/b"))),
+        (pool_of(512, a=(NEW,), b=(NEW,)),
+         Copy(time=1900, snapshot=NEW, modified_datasets=("rpool/data/a", "rpool/data/b"))),
     ],
     ids=[
         "complete replica", "older guest snapshot", "interrupted replication", "newer manual snapshot",
@@ -56,7 +58,7 @@ def pool_of(written: int = 0, **snapshots: tuple[str, ...]) -> Pool:
     ],
 )  # fmt: skip
 def test_replica_state_is_the_newest_replication_snapshot_common_to_all_disks(pool: Pool, expected: Copy) -> None:
-    assert copy_in_pool(GUEST, pool, now=NOW) == expected
+    assert replace(copy_in_pool(GUEST, pool, now=NOW), volumes=()) == expected
 
 
 def test_a_guest_without_local_disks_needs_no_replica() -> None:
@@ -65,11 +67,11 @@ def test_a_guest_without_local_disks_needs_no_replica() -> None:
 
 @pytest.mark.parametrize("disabled", [False, True])
 def test_writes_of_unknown_cause_count_if_the_container_may_have_run_on_the_node(disabled: bool) -> None:
-    """A node that was offline may hold the container's unreplicated data, so its replica counts as modified."""
+    """A node that was offline may hold the container's unreplicated data, so its disks are kept as they are."""
     pool = pool_of(4096, a=(NEW,), b=(NEW,))
     pool = replace(pool, datasets={name: replace(dataset, volume=False) for name, dataset in pool.datasets.items()})
 
-    assert bool(copy_in_pool(GUEST, pool, now=NOW, replication_disabled=disabled).modified_datasets) is disabled
+    assert copy_in_pool(GUEST, pool, now=NOW, may_have_run=disabled).has_own_writes is disabled
 
 
 @pytest.mark.parametrize("name", ["__replicate_100-0_x__", "replicate_100-0_1000__", "__replicate_100_1000__", "daily"])
