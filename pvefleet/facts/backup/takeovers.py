@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
 from dataclasses import asdict, dataclass
-from typing import Any
 
-from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source, from_json, if_listed
+from pvefleet.facts.guests.records import GuestRecord
 
 DIRECTORY = "/etc/pve/pvefleet-takeovers"
 """Has a file ``VMID.json`` for each guest. The file is written before the restore, and may outlive its guest."""
@@ -43,32 +40,7 @@ class Takeover:
         return json.dumps({"format": 1, **asdict(self)}, sort_keys=True)
 
 
-_NAME = "takeovers"
-_READ = if_listed(DIRECTORY, f"find {DIRECTORY} -name '*.json' -exec cat {{}} +")
-
-
-def read_records(text: str) -> Mapping[int, Takeover]:
-    """Return the records in the concatenated files, by VMID."""
-    records = (from_json(_NAME, line, _takeover) for line in text.splitlines() if line.strip())
-    return {record.vmid: record for record in records}
-
-
-def _takeover(record: Any) -> Takeover:
-    if record["format"] != 1:
-        raise ValueError(record["format"])
-    return Takeover(
-        vmid=int(record["vmid"]),
-        source=str(record["source"]),
-        source_vmid=int(record["source_vmid"]),
-        identity=tuple(map(str, record["identity"])),
-        backup=str(record["backup"]),
-        taken=int(record["taken"]),
-        key=str(record["key"]),
-        name=str(record.get("name", "")),
-        newest_offered=int(record.get("newest_offered", 0)),
-    )
-
-
-_SOURCE = Source(_NAME, _READ, 3, needs_pmxcfs=True, quick=True, inline=True)
-TAKEOVERS = section_of(_SOURCE, DIRECTORY, read_records, notes_only=True, is_shared=True)
+_RECORD = GuestRecord(DIRECTORY, Takeover, is_directory=True)
+read_records = _RECORD.read
+TAKEOVERS = _RECORD.section("takeovers")
 """The records of the whole cluster, by VMID."""

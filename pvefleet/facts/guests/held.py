@@ -6,11 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source, from_json, if_listed, read_once
+from pvefleet.facts.guests.records import GuestRecord
 
-_FILE_NAME = "pvefleet-held-guests.json"
-RECORD = f"/etc/pve/{_FILE_NAME}"
+RECORD = "/etc/pve/pvefleet-held-guests.json"
 """Written by :mod:`pvefleet.features.guests.backup.hold_program`. It exists only while a guest is held."""
 
 
@@ -41,10 +39,10 @@ class HeldGuest:
     by: str
     since: int
     complete: bool
-    ha_state: str = ""
-    onboot: bool = False
-    replication_jobs: tuple[str, ...] = ()
-    backup_jobs: tuple[str, ...] = ()
+    ha_state: str
+    onboot: bool
+    replication_jobs: tuple[str, ...]
+    backup_jobs: tuple[str, ...]
     disabled_backup_jobs: tuple[str, ...] = ()
     released: bool = False
     site: str = ""
@@ -55,41 +53,20 @@ class HeldGuest:
     missing_options: tuple[str, ...] = ()
 
 
-_NAME = "held-guests"
-_READ = if_listed(RECORD, read_once(RECORD))
-
-
-def read_record(text: str) -> Mapping[int, HeldGuest]:
-    """Return the held guests in the text of :data:`RECORD`, by VMID."""
-    return from_json(_FILE_NAME, text, _held_guests) if text.strip() else {}
-
-
-def _held_guests(record: Any) -> Mapping[int, HeldGuest]:
-    if record["format"] != 1:
-        raise ValueError(record["format"])
+def _derived_fields(entry: Any) -> Mapping[str, object]:
+    site = entry.get("site", {})
+    disabled = [job for job, method in entry["backup_jobs"].items() if method == "disable"]
     return {
-        int(vmid): HeldGuest(
-            vmid=int(vmid),
-            by=str(guest["by"]),
-            since=int(guest["since"]),
-            complete=bool(guest["complete"]),
-            released=bool(guest.get("released")),
-            ha_state=str(guest["ha_state"]),
-            onboot=bool(guest["onboot"]),
-            replication_jobs=tuple(guest["replication_jobs"]),
-            backup_jobs=tuple(guest["backup_jobs"]),
-            disabled_backup_jobs=tuple(job for job, method in guest["backup_jobs"].items() if method == "disable"),
-            site=str(guest.get("site", {}).get("name", "")),
-            data_time=int(guest.get("site", {}).get("data_time", 0)),
-            from_backup=bool(guest.get("site", {}).get("from_backup")),
-            identity=dict(guest.get("identity", {})),
-            lacks_stand_ins="disable" in guest["backup_jobs"].values() and not guest.get("stand_ins"),
-            missing_options=tuple(map(str, guest.get("missing_options", ()))),
-        )
-        for vmid, guest in record["guests"].items()
+        "backup_jobs": list(entry["backup_jobs"]),
+        "disabled_backup_jobs": disabled,
+        "lacks_stand_ins": bool(disabled) and not entry.get("stand_ins"),
+        "site": site.get("name", ""),
+        "data_time": site.get("data_time", 0),
+        "from_backup": site.get("from_backup", False),
     }
 
 
-_SOURCE = Source(_NAME, _READ, 3, needs_pmxcfs=True, quick=True, inline=True)
-HELD_GUESTS = section_of(_SOURCE, RECORD, read_record, notes_only=True, is_shared=True)
+_HOLDS = GuestRecord(RECORD, HeldGuest, _derived_fields)
+read_record = _HOLDS.read
+HELD_GUESTS = _HOLDS.section("held-guests")
 """The recorded holds of the whole cluster, by VMID. :mod:`pvefleet.model.guests.owed` decides which have ended."""

@@ -6,12 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source, from_json, if_listed, read_once
+from pvefleet.facts.guests.records import GuestRecord
 
-_NAME = "owed-starts"
-_FILE_NAME = "pvefleet-owed-starts.json"
-RECORD = f"/etc/pve/{_FILE_NAME}"
+RECORD = "/etc/pve/pvefleet-owed-starts.json"
 """Written by :mod:`pvefleet.features.guests.owed_program`. It exists only while it lists a guest."""
 
 
@@ -61,37 +58,9 @@ class OwedStart:
         return bool(self.home) and owner != self.home and (owner == self.target or owner in self.left_at)
 
 
-def read_record(text: str) -> Mapping[int, OwedStart]:
-    """Return the starts in the text of :data:`RECORD`, by VMID."""
-    return from_json(_FILE_NAME, text, _starts) if text.strip() else {}
+def _derived_fields(entry: Any) -> Mapping[str, object]:
+    return {"is_start": entry.get("start", True), "is_restored": "volumes" in entry}
 
 
-def _starts(record: Any) -> Mapping[int, OwedStart]:
-    if record["format"] != 1:
-        raise ValueError(record["format"])
-    return {
-        int(vmid): OwedStart(
-            vmid=int(vmid),
-            by=str(guest["by"]),
-            event=str(guest["event"]),
-            since=int(guest["since"]),
-            reason=str(guest["reason"]),
-            identity=dict(guest["identity"]),
-            is_start=bool(guest.get("start", True)),
-            home=str(guest.get("home", "")),
-            target=str(guest.get("target", "")),
-            is_restored="volumes" in guest,
-            volumes=tuple(map(str, guest.get("volumes", ()))),
-            volumes_elsewhere={node: tuple(ids) for node, ids in guest.get("volumes_elsewhere", {}).items()},
-            failed_node=str(guest.get("failed_node", "")),
-            failed_at=int(guest.get("failed_at", 0)),
-            is_started=bool(guest.get("is_started")),
-            left_at={node: int(time) for node, time in guest.get("left_at", {}).items()},
-        )
-        for vmid, guest in record["guests"].items()
-    }
-
-
-_SOURCE = Source(_NAME, if_listed(RECORD, read_once(RECORD)), 3, needs_pmxcfs=True, quick=True, inline=True)
-OWED_STARTS = section_of(_SOURCE, RECORD, read_record, notes_only=True, is_shared=True)
+OWED_STARTS = GuestRecord(RECORD, OwedStart, _derived_fields).section("owed-starts")
 """The recorded starts of the whole cluster, by VMID. :mod:`.model.guests.owed` decides which are still owed."""

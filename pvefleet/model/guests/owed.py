@@ -194,13 +194,16 @@ def stopped_after_start(cluster: Cluster, since: Mapping[str, float]) -> frozens
     return frozenset(int(vmid) for vmid in stopped if vmid.isdecimal())
 
 
-def _record(cluster: Cluster, question: Callable[[ClusterNode], Seen[_T]]) -> Seen[_T]:
+def authoritative_record(cluster: Cluster, question: Callable[[ClusterNode], Seen[_T]]) -> Seen[_T]:
     """Return a record in /etc/pve. Without quorum, any member's copy is used."""
     # A host that is not a member yet has an empty record of its own.
     members = [node for node in cluster.responding_nodes if node.conf_cluster_file.or_none]
     copies = [question(node) for node in cluster.quorate_nodes or members or cluster.responding_nodes]
     unread: Seen[_T] = copies[0] if copies else Seen.derived("/etc/pve", None)
     return next((copy for copy in copies if copy.is_read), unread)
+
+
+_record = authoritative_record
 
 
 def _is_gone(cluster: Cluster, record: HeldGuest | OwedStart) -> bool:

@@ -23,7 +23,7 @@ from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.guests.owed import held_guests
+from pvefleet.model.guests.owed import authoritative_record, held_guests
 from pvefleet.model.ha.state import is_wanted_by_ha
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 
@@ -199,7 +199,7 @@ def site_problem(cluster: Cluster, site: str) -> str:
 
 def takeover_records(cluster: Cluster) -> Seen[Mapping[int, Takeover]]:
     """Return all records by VMID, including those of deleted guests."""
-    return cluster.first_answer("the record of takeovers", lambda node: node.taken_over_guests)
+    return authoritative_record(cluster, lambda node: node.taken_over_guests)
 
 
 def takeover_of(cluster: Cluster, guest: Guest) -> Takeover | None:
