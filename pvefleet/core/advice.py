@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum, StrEnum, auto
 from itertools import pairwise
 
-from pvefleet.core.program import PROGRAM, arguments_after_program
+from pvefleet.core.program import PROGRAM
 from pvefleet.core.statements import accept_option
 from pvefleet.core.stored_names import NOT_STORED
 from pvefleet.core.task_call import TaskCall
@@ -157,13 +156,9 @@ def remark(text: str) -> NextStep:
 
 
 def restored_step(stored: NextStep) -> NextStep:
-    """Return a step from a journal, which has only its texts, with its call and the risks that it accepts.
-
-    The run may have been started under another program name, such as ``fab`` or ``python3 -m pvefleet``.
-    """
+    """Return a step from a journal, which has only its texts, with its call and the risks that it accepts."""
     if stored.kind is NextStepKind.PVEFLEET:
-        words = shlex.split(stored.command)
-        return replace(stored, command=TaskCall("", *arguments_after_program(words)))
+        return replace(stored, command=TaskCall.stored(stored.command))
     risks = (value for option, value in pairwise(stored.text.split()) if option == "--accept")
     return replace(stored, accepts=tuple(risk.partition("=")[0] for risk in risks))
 

@@ -6,7 +6,7 @@ import re
 import shlex
 from collections.abc import Callable, Iterable, Iterator
 
-from pvefleet.core.program import PROGRAM
+from pvefleet.core.program import PROGRAM, arguments_after_program
 from pvefleet.core.statements import REASON
 
 # The shell leaves a placeholder of the catalog, such as {subject}, as it is.
@@ -30,6 +30,13 @@ class TaskCall(str):
         arguments = (*words.split(), *map(str, values))
         call = super().__new__(cls, " ".join((PROGRAM, *map(_quoted, arguments))))
         call.arguments = arguments
+        return call
+
+    @classmethod
+    def stored(cls, text: str) -> TaskCall:
+        """Return the call that a stored command line stands for. It keeps the program name that it was stored with."""
+        call = str.__new__(cls, text)
+        call.arguments = tuple(arguments_after_program(shlex.split(text)))
         return call
 
     def __getnewargs__(self) -> tuple[str, ...]:  # type: ignore[override]

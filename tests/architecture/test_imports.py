@@ -20,7 +20,7 @@ PROJECT_PACKAGES = ("fabfile", "parsers", "pvefleet", "lab", "tasks")
 
 LIBRARIES = {
     "benchmarks": ("tasks",),
-    "cattrs": ("pvefleet.transport.toml_records", "pvefleet.engine.codec"),
+    "cattrs": ("pvefleet.transport.toml_records", "pvefleet.engine.codec", "pvefleet.facts.guests.records"),
     "docs": ("tasks",),
     "fabric": ("pvefleet.transport.ssh", "pvefleet.cli.ssh_program", "pvefleet.cli.mounted_executor"),
     "invoke": (
@@ -54,6 +54,7 @@ VIEW = "view"
 
 DEFERRED_IMPORTS = {
     "jc": PROJECT_PACKAGES,
+    "cattrs": ("pvefleet.facts",),
     "benchmarks": ("tasks",),
     "docs": ("tasks",),
     "lab": ("tasks", "pvefleet"),

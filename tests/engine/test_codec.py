@@ -97,13 +97,13 @@ def test_journal_encoding_rejects_an_unsupported_type() -> None:
 
 
 @pytest.mark.parametrize("program", ["fab", "pvefleet", "python3 -m pvefleet", "python3 '/mnt/a b/pvefleet.pyz'"])
-def test_stored_advice_becomes_a_call_of_the_program_that_resumes_the_run(program: str) -> None:
+def test_stored_advice_becomes_a_call_whatever_program_has_stored_it(program: str) -> None:
     call = TaskCall("guest.restore 105 --before", "2026-01-02 03:04")
     stored = encode(pvefleet_step("Restore it", call)) | {"command": call.replace(PROGRAM, program, 1)}
 
     step = decode(NextStep, stored)
 
-    assert (step.command, step.arguments) == (call, call.arguments)
+    assert (step.command, step.arguments) == (stored["command"], call.arguments)
 
 
 def test_stored_advice_still_declares_the_risks_that_it_accepts() -> None:

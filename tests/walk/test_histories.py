@@ -8,17 +8,10 @@ from tests.support.known_faults import known_fault
 from tests.walk.history import SHAPES, Setting, play
 from tests.walk.judge import Outcome
 
-FLAWLESS = (17, 10, 12, 7, 11, 23, 0, 41, 20, 49, 105, 22)
+FLAWLESS = (17, 10, 12, 7, 11, 23, 0, 41, 20, 49, 105, 22, 8, 24, 43, 46, 52, 77, 147)
 FAULTY = {
     3: "a run waits for a dead node, and then the status and run.show advise each other",
-    8: "a failback waits for a transfer whose node has died",
-    24: "a migration of a restored guest hides its old disk",
-    43: "the old disk on a returned node counts as a damaged replica",
-    46: "a guest without a copy is not owed a start",
-    52: "a second restore hides the old disk of the first",
     61: "the status advises itself",
-    77: "the status ignores the guests that ran before a node's crash",
-    147: "the status does not report that replication has overwritten data",
 }
 _SAMPLED_SEEDS = range(10_000, 1_000_000)
 

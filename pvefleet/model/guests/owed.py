@@ -53,7 +53,7 @@ def owed_guests(cluster: Cluster) -> Seen[Mapping[int, HeldGuest | OwedStart]]:
 @cached_per_facts
 def held_guests(cluster: Cluster) -> Seen[Mapping[int, HeldGuest]]:
     """Return the held guests by VMID."""
-    recorded = _record(cluster, lambda node: node.held_guests)
+    recorded = authoritative_record(cluster, lambda node: node.held_guests)
     if not recorded.or_none:
         return recorded
     ended = ended_holds(cluster)
@@ -63,13 +63,13 @@ def held_guests(cluster: Cluster) -> Seen[Mapping[int, HeldGuest]]:
 @cached_per_facts
 def ended_holds(cluster: Cluster) -> Mapping[int, HeldGuest]:
     """Return the recorded holds whose guest is gone. The guest of an unfinished restore is still expected."""
-    holds = _record(cluster, lambda node: node.held_guests).or_else({})
+    holds = authoritative_record(cluster, lambda node: node.held_guests).or_else({})
     return {vmid: hold for vmid, hold in holds.items() if hold.by != REPLACING_HOLDER and _is_gone(cluster, hold)}
 
 
 def recorded_starts(cluster: Cluster) -> Seen[Mapping[int, OwedStart]]:
     """Return the record of starts, including the starts that are no longer owed."""
-    record = _record(cluster, lambda node: node.owed_starts)
+    record = authoritative_record(cluster, lambda node: node.owed_starts)
     if not record.is_read:
         return record
     return record.with_value({vmid: start for vmid, start in record.value.items() if start.is_start})
@@ -112,7 +112,7 @@ def _is_away(cluster: Cluster, entry: OwedStart) -> bool:
 
 
 def _entries(cluster: Cluster) -> Mapping[int, OwedStart]:
-    return _record(cluster, lambda node: node.owed_starts).or_else({})
+    return authoritative_record(cluster, lambda node: node.owed_starts).or_else({})
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,9 +207,6 @@ def authoritative_record(cluster: Cluster, question: Callable[[ClusterNode], See
     copies = [question(node) for node in cluster.quorate_nodes or members or cluster.responding_nodes]
     unread: Seen[_T] = copies[0] if copies else Seen.derived("/etc/pve", None)
     return next((copy for copy in copies if copy.is_read), unread)
-
-
-_record = authoritative_record
 
 
 def _is_gone(cluster: Cluster, record: HeldGuest | OwedStart) -> bool:

@@ -188,7 +188,7 @@ def test_writes_on_the_former_owner_are_kept_after_ha_moved_the_guest_without_di
 
     assert stage.world.running_on == {100: "pve03"}
     assert all(volume.names[-1].startswith("salvage-") for volume in volumes)
-    assert not [argv for _, argv in stage.commands if "rollback" in argv]
+    assert not [line for _, line in stage.commands_run if line.startswith("zfs rollback")]
 
 
 def test_a_snapshot_that_only_the_former_owner_has_is_not_rolled_back(stage: Stage) -> None:
