@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+from pvefleet.facts.agent.black_box import LastGuest, LastSeen
 from pvefleet.features.guests import owed_program
 from pvefleet.model.guests.identity import identity_from_options
 from tests.support.in_memory.node import NOW
@@ -27,6 +28,24 @@ def world_with_ha_guest() -> World:
     world.vm(103, "pve03", "memory: 128\n", status="running")
     world.add("vm:103", "pve03")
     return world
+
+
+def world_with_replicated_ha_guest() -> World:
+    """Return a cluster in which the HA guest 103 on pve03 has just been replicated to pve02."""
+    world = World(3)
+    world.vm(103, "pve03", "memory: 128\nscsi0: local-zfs:vm-103-disk-0,size=4G\n", status="running")
+    world.add("vm:103", "pve03")
+    world.job("103-0", "pve02", on="pve03")
+    world.replicated(103, 0, 60, "pve02", "pve03")
+    return world
+
+
+def crash_with_running_guest(world: World) -> None:
+    """Let pve03 have crashed and booted, after the black boxes had seen VM 103 running on it."""
+    record = LastSeen("pve03", NOW - 900, "", (LastGuest(103, "vm103", "running", ()),))
+    world["pve03"].uptime, world["pve03"].vms[103] = 600, "stopped"
+    for node in world.nodes.values():
+        node.outputs["boot-records"] = (0, record.line, "")
 
 
 def record_recovery_by_ha(world: World) -> None:

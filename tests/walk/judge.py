@@ -60,7 +60,10 @@ class Verdict:
 
 def names_manual_action(lines):
     """Check whether a screen ends by asking the operator to do something to a node or its cables."""
-    return bool(_MANUAL_ACTION.search(_manual_request([line for line in lines if line.strip()])))
+    shown = [line for line in lines if line.strip()]
+    # A runbook that waits for a manual step names the step in the line above the command that confirms it.
+    request = shown[-2] if shown and re.search(r"--confirm '\d+ done'$", shown[-1]) else _manual_request(shown)
+    return bool(_MANUAL_ACTION.search(request))
 
 
 def unrescued_guests(ledger, *, off, up):

@@ -155,6 +155,7 @@ class Premise:
     blocked: tuple[tuple[int, str], ...] = ()
     recorded: tuple[int, ...] = ()
     failure: NodeFailure | None = None
+    pve_name: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,6 +189,8 @@ class Salvage(Procedure[Premise]):
             return suggest(command)
         if cluster and not command and (jobs := _disabled_jobs_to(cluster, self.node, salvaged)):
             return suggest(TaskCall("replication.enable", jobs[0]))
+        if cluster and salvaged and not any(map(cluster.replication.jobs_of, salvaged)):
+            return suggest(TaskCall("cluster.status"))
         return suggest(TaskCall("replication.status", *_guests_option(self.guests)))
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
@@ -232,7 +235,8 @@ class Salvage(Procedure[Premise]):
         vmids, guests = {volume.vmid for volume in volumes}, rescue.moved_guests(cluster, self.node)
         ended = (guest.vmid for guest in guests if guest.vmid in vmids and not guest.fails_back)
         recorded = tuple(vmid for vmid in ended if left_volumes(cluster, vmid, self.node))
-        return Premise(volumes, blocked, recorded, self._unrecorded_failure(cluster, vmids))
+        failure = self._unrecorded_failure(cluster, vmids)
+        return Premise(volumes, blocked, recorded, failure, cluster.names.in_cluster(self.node) if recorded else "")
 
     def _unrecorded_failure(self, cluster: Cluster, vmids: Collection[int]) -> NodeFailure | None:
         """Return the record for the guests that were moved by hand. Only the disks show where they came from."""
@@ -256,7 +260,7 @@ class Salvage(Procedure[Premise]):
         for volume in premise.volumes:
             by_guest[volume.vmid].append(volume)
         for vmid, volumes in by_guest.items():
-            forget = (forget_volumes_step(self.node, vmid),) if vmid in premise.recorded else ()
+            forget = (forget_volumes_step(self.node, premise.pve_name, vmid),) if vmid in premise.recorded else ()
             own = replace(failure, moves=(moves[vmid],)) if failure and vmid in moves else None
             record = (record_failure_step(self.node, own, id=f"record/{vmid}"),) if own else ()
             yield Lane((self._rename_step(vmid, tuple(volumes)), *record, *forget))

@@ -44,11 +44,11 @@ _NOTICE_SECONDS = 5
 def known_states(cluster: Cluster, lost: str) -> Mapping[int, bool]:
     """Return whether each guest was running on the node *lost*, for the guests whose state is known.
 
-    The black box decides. For the other guests, the statistics of Proxmox VE do.
+    The black box decides, unless the statistics of Proxmox VE, which are newer, show that the guest was running.
     """
     left_at = left_membership_at(cluster, lost)
     sampled = {} if left_at is None else sampled_states(cluster, lost, left_at)
-    return sampled | _recorded_states(cluster, lost)
+    return sampled | _recorded_states(cluster, lost) | {vmid: True for vmid, runs in sampled.items() if runs}
 
 
 def _recorded_states(cluster: Cluster, lost: str) -> dict[int, bool]:

@@ -108,7 +108,7 @@ def main(root: str, action: str, *arguments: str) -> None:
     """Run an action on the /etc/pve at *root*. REASONS and FAILURE are JSON.
 
     The actions are ``owe BY EVENT REASONS``, ``failure FAILURE``, ``forget VMID...`` for starts, ``remove VMID...`` for
-    starts and failbacks, and ``salvaged VMID...`` for the volumes on this node.
+    starts and failbacks, and ``salvaged NODE VMID...`` for old volumes.
     """
     files = Mounted(Path(root))
     with locked(root, LOCKS) as now:
@@ -118,7 +118,7 @@ def main(root: str, action: str, *arguments: str) -> None:
         elif action == "failure":
             record_failure(files, json.loads(arguments[0]), now=now)
         elif action == "salvaged":
-            forget(files, map(int, arguments), node=Path(root, "local").readlink().name)
+            forget(files, map(int, arguments[1:]), node=arguments[0])
         else:
             forget(files, map(int, arguments), start=True, home=action == "remove")
 

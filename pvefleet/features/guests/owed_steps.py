@@ -84,11 +84,11 @@ def record_failure_step(node: str, failure: NodeFailure, *, id: str = "record") 
     return _step(id, title, node, ("failure", json.dumps(asdict(failure))), done, OnResume.TRUST_JOURNAL)
 
 
-def forget_volumes_step(node: str, vmid: int) -> ActionStep:
+def forget_volumes_step(node: str, pve_name: str, vmid: int) -> ActionStep:
     """Return the step that removes the guest's salvaged volumes on *node* from the record."""
     done = partial(_are_volumes_forgotten, node=node, vmid=vmid)
     title = f"record that the old disks of guest {vmid} on {node} are saved"
-    return _step(f"forget/{vmid}", title, node, ("salvaged", str(vmid)), done)
+    return _step(f"forget/{vmid}", title, node, ("salvaged", pve_name, str(vmid)), done)
 
 
 def forget_failover_step(node: str, vmids: Sequence[int], *, id: str) -> ActionStep:

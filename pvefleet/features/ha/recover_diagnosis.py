@@ -12,10 +12,8 @@ from pvefleet.core.program import with_program_name
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.guests.listing import match_guests
 from pvefleet.features.guests.locks.kinds import unlock_advice
 from pvefleet.features.guests.placement.fit import Doubt
@@ -29,13 +27,14 @@ from pvefleet.features.ha.rule_request import not_an_ha_resource, sid_of
 from pvefleet.features.ha.rule_settings import configured_groups, configured_rules, with_group, with_rules
 from pvefleet.features.ha.rule_steps import RuleChange
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.listing import COPY_READS
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.ha.rule_conflicts import Constraint
 from pvefleet.model.ha.rule_kinds import RuleKind
 from pvefleet.model.ha.rules import resolve_rules
 from pvefleet.model.ha.state import HaModel
 
-READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM, LOCAL_VOLUMES})
+READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, ROOM, *COPY_READS})
 
 
 class StuckState(StrEnum):

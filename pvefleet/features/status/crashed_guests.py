@@ -27,7 +27,7 @@ def crashed_guest_findings(cluster: Cluster) -> Iterator[Finding]:
     for node in crashed:
         guests = (guest for guest in cluster.guests if guest.node == node and guest.vmid in chosen)
         vmids = [guest.vmid for guest in guests if guest.starts_at_boot.is_no and guest.ha_managed.is_no]
-        if vmids := [vmid for vmid in vmids if not owed.is_given_up(cluster, vmid, node)]:
+        if vmids := [vmid for vmid in vmids if not owed.was_handled_since_boot(cluster, vmid, cluster.machines[node])]:
             message = (
                 f"{format_vmids(vmids)} on {node} {'has' if len(vmids) == 1 else 'have'} been down since its crash"
             )

@@ -147,10 +147,15 @@ def recorded_entry(cluster: Cluster, vmid: int) -> OwedStart | None:
     return None if entry is None or _is_gone(cluster, entry) else entry
 
 
-def is_given_up(cluster: Cluster, vmid: int, node: str) -> bool:
-    """Check that the operator has discarded the start that the guest was owed after the failure of *node*."""
-    entry = recorded_entry(cluster, vmid)
-    return entry is not None and not entry.is_start and entry.failed_node == cluster.names.in_cluster(node)
+def was_handled_since_boot(cluster: Cluster, vmid: int, machine: Machine) -> bool:
+    """Check that the guest was last stopped on purpose, or has run or been recorded since its node's failure."""
+    entry, booted = recorded_entry(cluster, vmid), machine.clock - machine.uptime
+    last = max(_power_tasks(cluster).get(str(vmid), ()), default=None)
+    if last and (last.is_this_boot or not last.is_start):
+        return True
+    return entry is not None and (
+        entry.since > booted or (not entry.is_start and entry.since >= (last.at if last else 0))
+    )
 
 
 def was_restored_from(cluster: Cluster, vmid: int, node: str) -> bool:

@@ -118,12 +118,7 @@ def _ha_moves(facts: ClusterFacts) -> frozenset[HaMove]:
 @cached_per_facts
 def endangered_by_power_on(facts: ClusterFacts) -> Mapping[str, tuple[DisplacedGuest, ...]]:
     """Map each offline node to the guests whose unreplicated data its return would, or might, overwrite."""
-    members = membership(facts)
-    return {
-        node.name: _endangered_guests(facts, node.name)
-        for node in facts.nodes
-        if not (node.responded or members.seen_by(node.name))
-    }
+    return {node.name: _endangered_guests(facts, node.name) for node in facts.nodes if _is_down(facts, node.name)}
 
 
 @cached_per_facts
@@ -143,7 +138,13 @@ def endangered_by_rejoin(facts: ClusterFacts) -> Mapping[str, tuple[DisplacedGue
 
 
 def _endangered_guests(facts: ClusterFacts, node: str) -> tuple[DisplacedGuest, ...]:
-    return tuple(guest for guest in displaced_guests(facts, node) if guest.at_risk and not guest.new_job)
+    guests = (guest for guest in displaced_guests(facts, node) if guest.at_risk and not guest.new_job)
+    # An owner that is down itself replicates nothing, and nothing can show what its jobs have done.
+    return tuple(guest for guest in guests if guest.confirmed or not _is_down(facts, guest.owner))
+
+
+def _is_down(facts: ClusterFacts, node: str) -> bool:
+    return not (facts.responding_node(node) or membership(facts).seen_by(node))
 
 
 def power_on_findings(facts: ClusterFacts) -> Iterator[Finding]:

@@ -26,6 +26,8 @@ from pvefleet.features.guests.volume_snapshots import is_snapshot_listed
 from pvefleet.features.guests.volume_users import search_command, snapshot_is_unreferenced, volume_is_stale_copy
 from pvefleet.model.advice.deletion import Deletion
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.copy import Copy, CopyKind, best_copy
+from pvefleet.model.copies.listing import spare_copies
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.replicas.jobs import JobPlace
 from pvefleet.model.replicas.target_only import pool_of, replicated_datasets
@@ -205,6 +207,9 @@ def _nodes_with(cluster: Cluster, volumes: list[str]) -> list[str]:
 def _missing_volume(cluster: Cluster, guest: Guest, key: str, volume: str) -> Obstacle:
     why, storage = f"{key} needs {volume}, which does not exist on {guest.node}", volume.partition(":")[0]
     backups = pvefleet_step("list the backups", TaskCall("guest.backups", guest.vmid), condition="If the disk is lost")
+    best = best_copy(spare_copies(cluster, guest.vmid))
+    if best and best.kind is CopyKind.SALVAGED:
+        return Obstacle(f"{why}; its best copy is {best.noun}", Need.VOLUME, fix=_use_salvaged(guest, best))
     if holders := _nodes_with(cluster, [volume]):
         copy = manual_step(f"Copy the volume to {guest.node} with pvesm export and pvesm import")
         show = native_step(f"Show it on {holders[0]}", f"pvesm list {storage} --vmid {guest.vmid}", node=holders[0])
@@ -214,6 +219,18 @@ def _missing_volume(cluster: Cluster, guest: Guest, key: str, volume: str) -> Ob
         return Obstacle(f"{why}; {listed(unread)} could not be searched", Need.VOLUME, fix=(check, backups))
     text = f"Check on {guest.node} that the storage is mounted and that the volume was not renamed"
     return Obstacle(why, Need.VOLUME, fix=(native_step(text, f"pvesm list {storage}", node=guest.node), backups))
+
+
+def _use_salvaged(guest: Guest, copy: Copy) -> Fix:
+    copies = pvefleet_step("Compare the copies and backups", TaskCall("guest.backups", guest.vmid))
+    if copy.node != guest.node:
+        command = TaskCall("guest.switchover --guests", guest.vmid, "--to", copy.node)
+        return copies, pvefleet_step("start the guest from that copy", command, condition="If no newer one returns")
+    saves = [join(("zfs", "snapshot", f"{name}@salvage-{copy.time}")) for name in copy.volumes]
+    renames = [join(("zfs", "rename", name, re.sub(r"/salvage-[0-9]+-", "/", name))) for name in copy.volumes]
+    text = f"save that copy in a snapshot and give it its old name, on {guest.node}"
+    command = " && ".join((*saves, *renames))
+    return copies, native_step(text, command, node=guest.node, condition="If no newer one returns")
 
 
 def _return_to(cluster: Cluster, guest: Guest, node: str) -> Fix:

@@ -7,7 +7,7 @@ from typing import Any
 
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.finding import Finding
-from pvefleet.facts.advice_needs import FIND_RECOVERED_GUESTS
+from pvefleet.facts.advice_needs import FIND_CRASHED_GUESTS, FIND_RECOVERED_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.pve.ha import HA
@@ -114,6 +114,11 @@ def recovery_findings(world: World) -> Sequence[Finding]:
     return status_report(world.facts(*STATUS_SECTIONS, *FIND_RECOVERED_GUESTS.sections)).findings
 
 
+def crash_findings(world: World) -> Sequence[Finding]:
+    """Return the findings of a status whose second poll has read the black boxes and the task histories."""
+    return status_report(world.facts(*STATUS_SECTIONS, *FIND_CRASHED_GUESTS.sections)).findings
+
+
 CASES = (
     Case("GST-E-0001", guest_list_findings, with_guests, disputed_owner),
     Case("GST-E-0002", guest_list_findings, with_guests, running_twice),
@@ -151,5 +156,9 @@ CASES = (
     Case("HLD-W-0002", full_status_findings, owed_stage.make_plain_world, owed_stage.owe_start),
     Case("FOV-W-0040", full_status_findings, owed_stage.make_plain_world, rescue_stage.record_failover),
     Case("FOV-I-0041", recovery_findings, rescue_stage.world_with_ha_guest, rescue_stage.record_recovery_by_ha),
+    Case(
+        "FOV-I-0042", recovery_findings, rescue_stage.world_with_replicated_ha_guest, rescue_stage.record_recovery_by_ha
+    ),
+    Case("HLD-W-0004", crash_findings, owed_stage.make_plain_world, rescue_stage.crash_with_running_guest),
     Case("HLD-W-0003", full_status_findings, owed_stage.make_plain_world, owed_stage.delete_held_guest),
 )

@@ -68,6 +68,7 @@ def add_local_vm(world: World) -> None:
 CASES = (
     command_case("FOV-E-0003", FAILOVER, lost_guest(), kill("pve01")),
     command_case("FOV-W-0010", FAILOVER, lost_guest(pve03=9 * DAY), policy(rpo_seconds=DAY)),
+    command_case("FOV-W-0033", FAILOVER, lost_guest(pve03=9 * DAY), lambda world: world.backup(100)),
     command_case("FOV-W-0011", FAILOVER, lost_guest(), replica(written=2**20)),
     command_case("FOV-W-0012", FAILOVER, lost_guest("onboot: 1\nmemory: 99999\n")),
     command_case("FOV-W-0013", FAILOVER, lost_guest("onboot: 1\nhostpci0: 0000:01:00.0\n")),
