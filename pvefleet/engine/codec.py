@@ -17,6 +17,7 @@ from cattrs.gen import make_dict_structure_fn, override
 
 from pvefleet.core.advice import NextStep, restored_step
 from pvefleet.core.stored_names import stored_keys
+from pvefleet.core.task_call import TaskCall
 
 T = TypeVar("T")
 _ERRORS_SHOWN = 3
@@ -36,6 +37,8 @@ class Excerpt:
 
 def encode(value: Any) -> Any:
     """Convert *value* for ``json.dumps``: dataclasses by stored key, and tuples and sorted sets as lists."""
+    if isinstance(value, TaskCall):
+        return str(value)
     if value is None or isinstance(value, str | bool | int | float):
         return value.value if isinstance(value, Enum) else value
     if is_dataclass(value) and not isinstance(value, type):

@@ -152,6 +152,20 @@ def _may_have_lost_a_guest_in_a_crash(facts: ClusterFacts) -> bool:
     return False
 
 
+def _has_a_replicated_guest_in_ha_error(facts: ClusterFacts) -> bool:
+    for node in facts.responding_nodes:
+        ha, jobs = node.get(HA), node[REPLICATION].jobs.or_none
+        manager = ha.files.value.manager.or_none if ha and ha.files.or_none else None
+        failed = (
+            {service.sid.partition(":")[2] for service in manager.services if service.state == "error"}
+            if manager
+            else ()
+        )
+        if jobs and any(str(job.guest) in failed for job in jobs.jobs):
+            return True
+    return False
+
+
 def _has_a_restart_loop(facts: ClusterFacts) -> bool:
     states = ((node, seen.or_else({})) for node in facts.nodes if (seen := node.get(UNIT_STATES)))
     return any(unit.is_looping(node.machine.or_none) for node, units in states for unit in units.values())
@@ -181,6 +195,7 @@ CONFIRM_OWED_GUEST = AdviceNeed((GUEST_CONFIGS, TASK_HISTORY), _may_owe_a_guest)
 FIND_OLD_VOLUMES = AdviceNeed((LOCAL_VOLUMES, ZFS, REPLICATION), _may_have_old_volumes)
 FIND_RECOVERED_GUESTS = AdviceNeed((HA_RECOVERIES, GUEST_CONFIGS, TASK_HISTORY), _has_an_ha_node_crashed)
 FIND_CRASHED_GUESTS = AdviceNeed((BOOT_RECORDS, GUEST_CONFIGS, TASK_HISTORY), _may_have_lost_a_guest_in_a_crash)
+FIND_COPY = AdviceNeed((GUEST_CONFIGS, ZFS), _has_a_replicated_guest_in_ha_error)
 RECONNECT_NODE = AdviceNeed((ISOLATION,))
 START_SERVICE = AdviceNeed((UNIT_JOURNALS,))
 END_RESTART_LOOP = AdviceNeed((LOOP_JOURNALS,), _has_a_restart_loop)
@@ -189,6 +204,6 @@ RUN_A_CHANGE = AdviceNeed((RUNS,))
 NEEDS = (
     *(POWER_ON_NODE, START_UNLOCKED_GUEST, RECONNECT_NODE, START_SERVICE, RUN_A_CHANGE),
     *(REPAIR_JOB, REPAIR_START, REPAIR_MIGRATION, REPAIR_BACKUP, REPAIR_STORAGE, SALVAGE_DATA, CONFIRM_OWED_GUEST),
-    *(FIND_OLD_VOLUMES, FIND_RECOVERED_GUESTS, FIND_CRASHED_GUESTS, END_RESTART_LOOP, WAIT_FOR_COROSYNC),
+    *(FIND_OLD_VOLUMES, FIND_RECOVERED_GUESTS, FIND_CRASHED_GUESTS, FIND_COPY, END_RESTART_LOOP, WAIT_FOR_COROSYNC),
 )
 IN_FIRST_POLL = frozenset(section for need in NEEDS if need.occurs is None for section in need.sections)

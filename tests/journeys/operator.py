@@ -280,6 +280,9 @@ class Operator:
         for pattern, answer in self.answers.items():
             if re.search(pattern, question, re.IGNORECASE):
                 return answer() if callable(answer) else answer
+        if options := re.search(r"Recovery option \((\w+)", lines[-1]):
+            # The least disruptive option comes first.
+            return options[1]
         if _ASKS_IF_DONE in lines[-1]:
             return "done" if self._is_step_done(lines) else ""
         if (typed := self._default_answer(question)) is None:

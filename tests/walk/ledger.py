@@ -136,8 +136,8 @@ class Ledger:
         return found
 
     def has_usable_copy(self, vmid, nodes):
-        """Check for a backup, or for a volume that is not salvaged, on shared storage or on one of *nodes*."""
-        has_volume = any(node in ("", *nodes) and "salvage-" not in name for node, name in self.volumes(vmid))
+        """Check for a backup, or for a volume on shared storage or on one of *nodes*."""
+        has_volume = any(node in ("", *nodes) for node, _ in self.volumes(vmid))
         return has_volume or bool(self.backups(vmid))
 
 

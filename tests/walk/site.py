@@ -20,12 +20,13 @@ from tests.support.in_memory.programs import guests as native
 from tests.support.in_memory.programs import power, replication
 from tests.support.in_memory.programs.ha import ROUND_SECONDS
 from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
 from tests.walk import storage
 from tests.walk.black_boxes import BlackBoxes
 from tests.walk.judge import Turn, names_manual_action
 from tests.walk.ledger import Guest, Ledger
 from tests.walk.outages import Outages
-from tests.walk.task_history import WorldWithHistory, logging_tasks
+from tests.walk.task_history import logging_tasks
 
 __all__ = ["Guest", "Site"]
 
@@ -50,7 +51,8 @@ class Site(memory_backend.MemoryBackend):
     """
 
     def __init__(self, directory, nodes=3, *, qdevice=False, bmc=False, agent=False, lvm=False):
-        world = WorldWithHistory(nodes)
+        world = World(nodes)
+        world.lists_boot_tasks = True
         world.device = QDeviceModel() if qdevice else None
         prepare_world(world)
         storage.add_storages(world, is_lvm=lvm)
@@ -59,7 +61,7 @@ class Site(memory_backend.MemoryBackend):
         self.log, self.turns, self.waits, self._has_acted = [], [], {}, False
         self.code, self.screen_text, self.last = 0, "", ""
         self._command, self._polls, self._progress, self._seen_off = "", 0, (0, 0.0), set()
-        self.stage.violations = []
+        self.stage.violations, self._samples = [], {}
         self.ledger, self.outages = Ledger(self.stage, self.note), Outages(self.stage, self.note)
         self.black_boxes = BlackBoxes(self.stage) if agent else None
         self.guests, self.faults, self.off = self.ledger.guests, self.ledger.faults, self.outages.off
@@ -86,6 +88,7 @@ class Site(memory_backend.MemoryBackend):
 
         def watched_cut(stage, node):
             self._forget_unrecorded_stops(node)
+            self._keep_last_samples(node)
             cut(stage, node)
 
         def watched_steal(sid, source, target):
@@ -122,6 +125,12 @@ class Site(memory_backend.MemoryBackend):
             self.waits[self._command] = max(self.waits.get(self._command, 0.0), now - self._progress[1])
         else:
             self._progress = (changes, now)
+
+    def _keep_last_samples(self, node):
+        """The statistics on the other nodes keep the last sample of each guest that was running."""
+        self._samples |= {vmid: f"{vmid} {int(self.stage.now)} running\n" for vmid in self.model[node].running_guests}
+        for other in self.model.nodes.values():
+            other.outputs["last-samples"] = (0, "".join(self._samples.values()), "")
 
     # What nobody can know
 
@@ -259,6 +268,9 @@ class Site(memory_backend.MemoryBackend):
         self.log += [*(f"  {line}" for line in lines), f"  [exit code {self.code}]"]
         self._command, self.screen_text = "", "\n".join(lines)
         self.last = next((line.strip() for line in reversed(lines) if line.strip()), "")
+        if any(f"failed: reboot {node} and wait" in self.screen_text for node in self.off):
+            # Nothing tells a node that has died during its own reboot from one that boots slowly.
+            self.waits.pop(command, None)
         self._has_acted = len(self.stage.commands_run) > changes
         self._seen_off |= {name for name, node in self.model.nodes.items() if not node.is_powered}
         self.ledger.audit(command)

@@ -8,14 +8,6 @@ from unittest.mock import patch
 from lab.pve.cfs import CommandError
 from tests.support.in_memory.programs import guests as native
 from tests.support.in_memory.programs import power
-from tests.support.in_memory.world import World
-
-_DAY = 86_400
-
-
-class WorldWithHistory(World):
-    def _recent_boot_tasks(self, node):
-        return self._task_history(node) if node.uptime < _DAY else (0, "complete\n", "")
 
 
 @contextmanager

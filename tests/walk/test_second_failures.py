@@ -1,7 +1,11 @@
 """Rescues with a second failure, or with a guest that the first command leaves behind."""
 
+import json
 from contextlib import contextmanager
 
+import pytest
+
+from pvefleet.features.guests import owed_program
 from tests.walk.site import Guest, Site
 
 STATUS = "pvefleet cluster.status"
@@ -12,8 +16,8 @@ def failover(node):
 
 
 @contextmanager
-def cluster(directory, guest, targets=(), *, nodes=3, on="pve03", backup=False):
-    site = Site(directory, nodes)
+def cluster(directory, guest, targets=(), *, nodes=3, on="pve03", backup=False, lvm=False):
+    site = Site(directory, nodes, lvm=lvm)
     with site.running():
         site.add(guest, on, targets, backup=backup)
         site.wait(100.0)
@@ -121,3 +125,89 @@ def test_a_template_does_not_keep_the_last_line_from_protecting_data(tmp_path):
         site.turn()
         site.come_back("pve03", 2000.0)
         assert site.faults == []
+
+
+@pytest.mark.parametrize("is_salvaged", [False, True])
+@pytest.mark.parametrize("lvm", [False, True])
+def test_a_restored_guest_starts_from_its_old_disk_if_the_second_node_fails_too(tmp_path, lvm, is_salvaged):
+    with cluster(tmp_path, Guest(100, "backup"), backup=True, lvm=lvm) as site:
+        old_writes = site.ledger.attached(100, "pve03")[0].writes
+        site.die("pve03")
+        site.turn()
+        second = site.model.owner(100)
+        site.come_back("pve03")
+        assert not is_salvaged or site.type("pvefleet guest.salvage pve03") == 0
+        site.die(second)
+        site.turn()
+
+        assert list(site.model.nodes_running(100)) == ["pve03"], "\n".join(site.log)
+        assert site.ledger.attached(100, "pve03")[0].writes >= old_writes
+        site.come_back(second)
+        assert (site.turn(), site.forgotten(), site.faults) == ("ok", [], []), "\n".join(site.log)
+
+
+def test_a_backup_that_is_newer_than_the_old_disk_is_preferred(tmp_path):
+    with cluster(tmp_path, Guest(100, "replica"), ["pve01"]) as site:
+        site.die("pve03")
+        assert site.type(failover("pve03")) == 0
+        site.come_back("pve03")
+        site.back_up(100)
+        site.die("pve01")
+
+        assert site.type(failover("pve01")) == 3
+        assert "FOV-W-0033" in text(site)
+        assert site.last.endswith("guest.restore 100"), site.screen_text
+
+
+@pytest.mark.parametrize("returns_first", [False, True])
+def test_a_guest_that_ha_recovers_after_the_salvage_gets_its_best_copy(tmp_path, returns_first):
+    with cluster(tmp_path, Guest(100, "replica", is_ha=True), ["pve01"]) as site:
+        site.die("pve03")
+        site.turn()
+        site.come_back("pve03")
+        assert site.type("pvefleet guest.salvage pve03") == 0
+        assert "a recovery by HA on pve03 fails for lack of disks" in text(site)
+        site.die("pve01", 400.0)
+        if returns_first:
+            site.come_back("pve01")
+        site.turn()
+
+        assert list(site.model.nodes_running(100)) == ["pve01" if returns_first else "pve03"], "\n".join(site.log)
+        if not returns_first:
+            site.come_back("pve01")
+        site.turn()
+        site.wait(1000.0)
+        assert (site.turn(), site.forgotten(), site.faults) == ("ok", [], []), "\n".join(site.log)
+
+
+def test_a_refused_failover_records_the_start_and_a_discard_ends_it(tmp_path):
+    with cluster(tmp_path, Guest(100, "nothing")) as site:
+        site.die("pve03")
+        assert site.type(f"{failover('pve03')} --plan") == 3
+        assert owed_program.RECORD not in site.model.shared.files
+        assert site.type(failover("pve03")) == 3
+        site.type(STATUS)
+        assert "HLD-W-0002" in text(site)
+
+        assert site.type("pvefleet guest.start 100 --discard") == 0
+        assert site.type(failover("pve03")) == 3
+        site.come_back("pve03")
+        assert site.type(STATUS) == 0, site.screen_text
+
+
+def test_guest_backups_lists_every_copy(tmp_path):
+    with cluster(tmp_path, Guest(100, "two-jobs"), ["pve01", "pve02"], backup=True) as site:
+        site.die("pve03")
+        assert site.type(f"{failover('pve03')} --to pve01") == 0
+        site.come_back("pve03")
+
+        def copies():
+            site.type("pvefleet guest.backups 100 --json")
+            (guest,) = json.loads(site.screen_text)["guests"]
+            assert len(guest["backups"]) == 1
+            return {(copy["kind"], copy["node"], copy["complete"], copy["unique"]) for copy in guest["copies"]}
+
+        others = {("attached", "pve01", True, True), ("replica", "pve02", True, False)}
+        assert copies() == {*others, ("former-owner", "pve03", True, True)}
+        assert site.type("pvefleet guest.salvage pve03") == 0
+        assert copies() == {*others, ("salvaged", "pve03", True, True)}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -29,8 +29,8 @@ from pvefleet.features.guests.replicas.jobs import quorate_view
 from pvefleet.features.guests.selector import ALL_GUESTS, parse, select
 from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.copies.copy import Copy
-from pvefleet.model.copies.listing import backup_copy
+from pvefleet.model.copies.copy import Copy, best_copy
+from pvefleet.model.copies.listing import backup_copy, spare_copies
 from pvefleet.model.copies.restore_points import restore_points
 from pvefleet.model.evidence.last_write import LastWriteBounds, last_write_bounds
 from pvefleet.model.guests.guest import Guest, GuestInventory
@@ -132,9 +132,9 @@ def decide_failover(
         return (all_start or (needed.onboot and not none_starts)) and not site_held_for(cluster, needed.vmid)
 
     ages = {guest.vmid: known_since(cluster, guest) for guest in inventory.guests if guest.node == options.lost}
-    terms = PlacementTerms(
-        end, options.most_lost, starts, accepted, assumed, ages, partial(_backups, cluster, options.lost)
-    )
+    backups, thin_copies = partial(_backups, cluster, options.lost), _thin_copies(cluster, movable, options.lost)
+    groups = {name: storage.get("vgname") or "" for name, storage in (storages or {}).items()}
+    terms = PlacementTerms(end, options.most_lost, starts, accepted, assumed, ages, backups, thin_copies, groups)
     targets = tuple(node for node in candidate_nodes(cluster, options) if node.name not in unavailable)
     for place in targets:
         # HA chooses the targets of its own guests and spreads them, so assume an even share for each node.
@@ -144,6 +144,14 @@ def decide_failover(
         replace(guest, ha=released[guest.vmid]) if guest.vmid in released else guest for guest in placed.going
     )
     return Decision(going, tuple(sorted((*staying, *placed.staying), key=lambda guest: guest.vmid)), placed.doubts)
+
+
+def _thin_copies(cluster: Cluster, guests: Sequence[Needs], lost: str) -> dict[int, Copy]:
+    """Return the best copy of each guest that cannot be replicated, and that an earlier rescue has moved."""
+    moved = {vmid for vmid, _ in departures(cluster)}
+    vmids = (guest.vmid for guest in guests if guest.node_bound and guest.vmid in moved)
+    best = {vmid: best_copy(copy for copy in spare_copies(cluster, vmid) if copy.node != lost) for vmid in vmids}
+    return {vmid: copy for vmid, copy in best.items() if copy and not copy.is_on_zfs}
 
 
 def _backups(cluster: Cluster, lost: str, vmid: int) -> list[Copy]:

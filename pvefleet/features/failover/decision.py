@@ -50,6 +50,7 @@ class Relocated:
         needs_rollback: a snapshot rollback of the guest was interrupted, so the guest stays stopped and locked.
         kept_from: for disks that the guest has written to, the datasets that have the data now. They are used as they
             are, after their state has been saved in the new *snapshot*.
+        kept_volumes: the same for thin logical volumes, each as its storage, its path, and the path that has its data.
         lacks_to_start: the guest would be started, but its new node lacks a device, file or key.
     """
 
@@ -76,12 +77,23 @@ class Relocated:
     destroyed_snapshots: tuple[str, ...] = field(default=(), compare=False)
     needs_rollback: bool = False
     kept_from: tuple[str, ...] = ()
+    kept_volumes: tuple[tuple[str, str, str], ...] = ()
     lacks_to_start: bool = field(default=False, compare=False, metadata=NOT_STORED)
 
     @property
     def prepared_disks(self) -> tuple[str, ...]:
-        """The datasets that are rolled back or saved before the guest moves."""
-        return self.disks if self.kept_from else self.back
+        """The datasets or logical volumes that are rolled back or saved before the guest moves."""
+        return self.disks if self.kept_from else (*self.back, *(path for _, path, _ in self.kept_volumes))
+
+    @property
+    def kept_disks(self) -> dict[str, str]:
+        """The dataset or logical volume that has the data of each disk that is used as it is, by the disk's own."""
+        return dict(zip(self.disks, self.kept_from, strict=False)) | {path: now for _, path, now in self.kept_volumes}
+
+    def saved_as(self, disk: str) -> str:
+        """Return the snapshot that saves a kept disk. That of a logical volume is named like a salvaged volume."""
+        parent, _, name = disk.rpartition("/")
+        return f"{parent}/{self.snapshot}-{name}" if self.kept_volumes else f"{disk}@{self.snapshot}"
 
 
 @dataclass(frozen=True, slots=True)

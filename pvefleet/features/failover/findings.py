@@ -210,9 +210,9 @@ def failover_row(guest: Relocated, lost: str, now: float = 0.0) -> GuestMove:
     notes = []
     if guest.back:
         notes.append("the disks are rolled back to their last common replication snapshot")
-    if guest.kept_from:
-        disks = "old" if guest.kept_from == guest.disks else "salvaged"
-        notes.append(f"the guest starts from its {disks} disks on {guest.target}: {listed(guest.kept_from)}")
+    if kept := guest.kept_disks:
+        disks = "old" if list(kept) == list(kept.values()) else "salvaged"
+        notes.append(f"the guest starts from its {disks} disks on {guest.target}: {listed(list(kept.values()))}")
     if guest.destroyed_snapshots:
         notes.append(f"the rollback destroys newer snapshots on {guest.target}: {', '.join(guest.destroyed_snapshots)}")
     if guest.needs_rollback:
@@ -243,6 +243,11 @@ def failover_row(guest: Relocated, lost: str, now: float = 0.0) -> GuestMove:
 
 def kept_snapshot_step(guest: Relocated) -> NextStep | None:
     """Return the note on the snapshot that has saved the guest's old disks, if there is one."""
+    if guest.kept_volumes:
+        text = (
+            f"thin snapshots have the disks of guest {guest.vmid} from before this start. List them on {guest.target}"
+        )
+        return native_step(text, f"lvs | grep {guest.snapshot}-", node=guest.target)
     if not guest.kept_from:
         return None
     text = (

@@ -77,6 +77,12 @@ def promise_of(guest: Relocated) -> GuestPromise:
     return GuestPromise(guest.vmid, guest.type, guest.start, guest.target)
 
 
+def is_in_ha_error(cluster: Cluster, vmid: int) -> bool:
+    """Check that HA has given the guest up. HA then lets it be moved, but only ``ha.recover`` can start it."""
+    services = (cluster.ha.services.get(f"{kind}:{vmid}") for kind in ("vm", "ct"))
+    return any(service and service.state == "error" for service in services)
+
+
 def plan_replica_recovery(
     cluster: Cluster,
     view: ReplicationView,
@@ -126,7 +132,7 @@ def plan_replica_recovery(
         disks=tuple(disk.dataset for disk in wanted.disks),
         snapshot="",
         back=(),
-        start=not wanted.template,
+        start=not (wanted.template or is_in_ha_error(cluster, wanted.vmid)),
         order=None,
         pause=0,
         unlock="",

@@ -11,13 +11,13 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 
-def new_paths(disk: str, storage: Storage, existing: Collection[str]) -> dict[str, str]:
-    """Return the new path of *disk* and of each of its snapshots, by the present path.
+def new_paths(disk: str, storage: Storage, existing: Collection[str], time: int) -> dict[str, str]:
+    """Return the new path of *disk* and of each of its snapshots, by the present path. *time* is that of their data.
 
     Proxmox VE finds snapshots by name, and would delete them together with the next disk of that name.
     """
     names = (disk, *sorted(name for name in existing if name.startswith(f"snap_{disk}_")))
-    prefixes = (f"salvage-{number}-" for number in count())
+    prefixes = (f"salvage-{number}-" for number in count(time))
     prefix = next(prefix for prefix in prefixes if all(prefix + name not in existing for name in names))
     group = f"/dev/{storage.get('vgname')}"
     return {f"{group}/{name}": f"{group}/{prefix}{name}" for name in names}

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache
 
 from pvefleet.core.findings.failover import (
@@ -50,7 +50,8 @@ class PlacementTerms:
 
     The *assumed* guests are started although neither ``onboot`` nor a record says that they were running.
     *known_since* has the time at which each guest certainly existed. *backups* returns a guest's backups, whose listing
-    can take minutes.
+    can take minutes. *thin_copies* has the best old copy of each guest on LVM-thin, and *groups* the volume group of
+    each such storage.
     """
 
     end: LastWriteBounds
@@ -60,6 +61,8 @@ class PlacementTerms:
     assumed: Collection[int] = ()
     known_since: Mapping[int, int] = field(default_factory=dict)
     backups: Callable[[int], Iterable[Copy]] = lambda _vmid: ()
+    thin_copies: Mapping[int, Copy] = field(default_factory=dict)
+    groups: Mapping[str, str] = field(default_factory=dict)
 
 
 def place_guests(guests: Sequence[Needs], places: Sequence[TargetNode], terms: PlacementTerms) -> Decision:
@@ -97,12 +100,14 @@ class _Offer:
 def _place(
     guest: Needs, places: Sequence[TargetNode], terms: PlacementTerms, doubts: dict[int, list[Doubt]]
 ) -> Relocated | NotMoved:
+    if thin_copy := terms.thin_copies.get(guest.vmid):
+        guest = replace(guest, node_bound=())
     why = _why_unmovable(guest)
     if why:
         return NotMoved(guest.vmid, guest.type, guest.name, why, has_no_replica=why in guest.node_bound)
     needs_rollback = guest.lock == ROLLBACK_LOCK
     should_start = terms.starts(guest) and not needs_rollback
-    found, rejected = _offers(guest, places, start=should_start, now=terms.end.gone)
+    found, rejected = _offers(guest, places, start=should_start, now=terms.end.gone, only=thin_copy)
     offers = [offer for offer in found if offer.place.allowed]
     for place in places:
         if guest.disks and place.pool is None and guest.vmid in place.replicas:
@@ -113,6 +118,7 @@ def _place(
     if not offers:
         rejected += [Rejected(offer.place.name, _EXCLUDED_BY_TO) for offer in found]
         why, has_no_replica = "no other node can run the guest", _has_no_replica(guest, places, now=terms.end.gone)
+        has_no_replica |= thin_copy is not None
         return NotMoved(guest.vmid, guest.type, guest.name, why, tuple(rejected), has_no_replica=has_no_replica)
     best = min(offers, key=lambda offer: offer.rank)
     rejected += [_passed_over(offer, best) for offer in found if offer is not best]
@@ -156,7 +162,7 @@ def _place(
         needs_rollback=needs_rollback,
         lacks_to_start=should_start and not start,
     )
-    return starting_from(relocated, best.copy, stamp=terms.end.gone)
+    return starting_from(relocated, best.copy, stamp=terms.end.gone, groups=terms.groups)
 
 
 def _newer_backup_risks(guest: Needs, copy: Copy, terms: PlacementTerms) -> Iterator[Risk]:
@@ -218,7 +224,7 @@ def _missing_files(guest: Needs, target: TargetNode) -> Iterator[str]:
 
 
 def _offers(
-    guest: Needs, places: Sequence[TargetNode], *, start: bool, now: int
+    guest: Needs, places: Sequence[TargetNode], *, start: bool, now: int, only: Copy | None
 ) -> tuple[list[_Offer], list[Rejected]]:
     offers: list[_Offer] = []
     rejected: list[Rejected] = []
@@ -230,7 +236,9 @@ def _offers(
             if place.allowed:
                 rejected.append(_without_replica(place.name))
             continue
-        copy = place.replica(guest, now=now)
+        copy = only or place.replica(guest, now=now)
+        if only and only.node != place.name:
+            copy = NO_REPLICA
         # The start step ejects an ISO image that the node does not have.
         fit = can_start(guest, place).without(Need.MEDIUM)
         required = fit.without(Need.DEVICE, Need.FILE, Need.KEY)

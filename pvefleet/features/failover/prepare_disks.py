@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Mapping
 from dataclasses import replace
 
 from pvefleet.core.node_runtime.scripts import shell_script
@@ -26,13 +28,24 @@ held() {
 """
 """A shell function. Only HA may start a guest that it manages, which includes all if resources.cfg is unreadable."""
 
+VOLUME_NAMES = shell_script(__package__, "volume_names.sh")
 _SCRIPT = shell_script(
-    __package__, "prepare_disks.sh", attempts.RECORD_SUCCESS_FUNCTION, IS_HELD_BY_HA, REFUSED=REFUSED
+    __package__, "prepare_disks.sh", attempts.RECORD_SUCCESS_FUNCTION, IS_HELD_BY_HA, VOLUME_NAMES, REFUSED=REFUSED
 )
 
 
-def starting_from(guest: Relocated, copy: Copy, *, stamp: int) -> Relocated:
-    """Return *guest* with the preparation that *copy* needs. *stamp* is the number in the name of a new snapshot."""
+def starting_from(guest: Relocated, copy: Copy, *, stamp: int, groups: Mapping[str, str] | None = None) -> Relocated:
+    """Return *guest* with the preparation that *copy* needs. *stamp* is the number in the name of a new snapshot.
+
+    A copy on LVM-thin needs *groups*, the volume group of each storage.
+    """
+    if groups and not copy.is_on_zfs:
+        volumes = []
+        for storage, _, name in (volume.partition(":") for volume in copy.volumes):
+            group = f"/dev/{groups[storage]}"
+            volumes.append((storage, f"{group}/{re.sub('^salvage-[0-9]+-', '', name)}", f"{group}/{name}"))
+        # The snapshot is a salvaged copy, whose name has the time of its data. That very name may be taken.
+        return replace(guest, snapshot=f"salvage-{(copy.time or 0) + 1}", kept_volumes=tuple(volumes))
     if copy.has_own_writes:
         return replace(guest, snapshot=f"salvage-{stamp}", kept_from=copy.volumes)
     back = tuple(dict.fromkeys((*copy.newer_datasets, *copy.modified_datasets)))
@@ -41,7 +54,7 @@ def starting_from(guest: Relocated, copy: Copy, *, stamp: int) -> Relocated:
 
 def preparation_target(guest: Relocated) -> Target:
     """Return what the preparation does to the guest."""
-    return Target(guest.vmid, Access.USES if guest.kept_from else Access.DISCARDS)
+    return Target(guest.vmid, Access.USES if guest.kept_disks else Access.DISCARDS)
 
 
 def preparation_title(guests: str, node: str, *, keeps: bool) -> str:
@@ -54,13 +67,14 @@ def preparation_title(guests: str, node: str, *, keeps: bool) -> str:
 def prepare_command(guest: Relocated, key: str) -> Command:
     """Return the command for the guest's new node. *key* identifies the failover."""
     arguments, shown = [*guest.back], [f"zfs rollback -r {dataset}@{guest.snapshot}" for dataset in guest.back]
-    for dataset, source in zip(guest.disks, guest.kept_from, strict=False):
-        parent, _, name = dataset.rpartition("/")
-        arguments += (dataset, source, f"{parent}/old-{guest.snapshot.rpartition('-')[2]}-{name}")
-        if source != dataset:
-            shown.append(f"zfs rename {source} {dataset}")
-        shown.append(f"zfs snapshot {dataset}@{guest.snapshot}")
-    options = (str(guest.vmid), guest.ha, rollback_record(guest, key), "keep" if guest.kept_from else "rollback")
+    for disk, source in guest.kept_disks.items():
+        parent, _, name = disk.rpartition("/")
+        arguments += (disk, source, f"{parent}/old-{guest.snapshot.rpartition('-')[2]}-{name}")
+        if source != disk:
+            shown.append(f"{'lvrename' if guest.kept_volumes else 'zfs rename'} {source} {disk}")
+        lvm = f"lvcreate -s -n {guest.snapshot}-{name} {disk}"
+        shown.append(lvm if guest.kept_volumes else f"zfs snapshot {guest.saved_as(disk)}")
+    options = (str(guest.vmid), guest.ha, rollback_record(guest, key), "keep" if guest.kept_disks else "rollback")
     return Command(
         guest.target,
         ("/bin/sh", "-c", _SCRIPT, "pvefleet-back", *options, guest.snapshot, *arguments),

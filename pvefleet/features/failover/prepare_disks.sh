@@ -6,16 +6,21 @@
 # $4     "rollback" returns the disks to the snapshot. "keep" leaves their data as it is, and saves it in the snapshot.
 # $5     the snapshot
 # $6...  for each disk, its dataset. For "keep", also the dataset that has its data now, and a free name for a dataset
-#        that has taken the disk's name since the salvage.
+#        that has taken the disk's name since the salvage. A name /dev/GROUP/NAME is that of a thin logical volume.
 # REFUSED  the exit status if nothing was changed
-# Needs RECORD_SUCCESS_FUNCTION and held.
+# Needs RECORD_SUCCESS_FUNCTION, held and volume_names.sh.
 
 id=$1 sid=$2 record=$3 action=$4 snapshot=$5
 shift 5
 [ -d /etc/pve/nodes ] || { echo "/etc/pve is not mounted, so the owner of guest $id is unknown"; exit "$REFUSED"; }
 if held "$sid"; then echo "HA still manages $sid"; exit "$REFUSED"; fi
 if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "guest $id is already on this node"; exit "$REFUSED"; fi
-exists() { zfs list -H -o name "$1" >/dev/null 2>&1; }
+save() {
+  case $1 in
+  /dev/*) exists "${1%/*}/$snapshot-${1##*/}" || lvcreate -s -n "$snapshot-${1##*/}" "$1" ;;
+  *) exists "$1@$snapshot" || zfs snapshot "$1@$snapshot" ;;
+  esac
+}
 while [ $# -gt 0 ]; do
   if [ "$action" = rollback ]; then
     zfs rollback -r "$1@$snapshot" || exit
@@ -23,10 +28,10 @@ while [ $# -gt 0 ]; do
     continue
   fi
   if [ "$2" != "$1" ] && exists "$2"; then
-    ! exists "$1" || zfs rename "$1" "$3" || exit
-    zfs rename "$2" "$1" || exit
+    ! exists "$1" || rename "$1" "$3" || exit
+    rename "$2" "$1" || exit
   fi
-  exists "$1@$snapshot" || zfs snapshot "$1@$snapshot" || exit
+  save "$1" || exit
   shift 3
 done
 note_success "$record"

@@ -296,7 +296,7 @@ class Failover(Procedure[Premise]):
             yield release_from_ha_step(premise.released, handover, premise.given_up)
         to_prepare: dict[tuple[str, bool], list[Relocated]] = {}
         for guest in (guest for guest in going if guest.prepared_disks):
-            to_prepare.setdefault((guest.target, bool(guest.kept_from)), []).append(guest)
+            to_prepare.setdefault((guest.target, bool(guest.kept_disks)), []).append(guest)
         for (target, _), guests in to_prepare.items():
             yield prepare_disks_step(target, guests, handover)
         if any(guest.disks for guest in going):

@@ -2,24 +2,14 @@
 #
 # $1       the VMID. The script refuses if this node owns the guest, because the guest is then using its disks.
 # $2...    three arguments for each volume: its old name, its new name, and its new reservation ("-" to keep it).
-#          The name of a logical volume is /dev/GROUP/NAME, and any other name is a ZFS dataset.
 # REFUSED  the exit status if nothing was changed
+# Needs volume_names.sh.
 
 set -u
 id=$1
 shift
 [ -d /etc/pve/nodes ] || { echo "/etc/pve is not mounted, so the owner of guest $id is unknown"; exit "$REFUSED"; }
 if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "guest $id is owned by this node"; exit "$REFUSED"; fi
-exists() {
-  case $1 in
-  /dev/*)
-    local path="${1#/dev/}"
-    lvs --reportformat json -o lv_name "${path%/*}" 2>/dev/null | grep -qF "\"${path#*/}\""
-    ;;
-  *) zfs list -H -o name "$1" >/dev/null 2>&1 ;;
-  esac
-}
-rename() { case $1 in /dev/*) lvrename "$1" "$2" ;; *) zfs rename "$1" "$2" ;; esac; }
 status=$REFUSED
 rename_all() {
   [ $# -ge 3 ] || return 0

@@ -26,6 +26,7 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Revert, VerificationStep
 from pvefleet.engine.targets import Target
+from pvefleet.features.failover.prepare_disks import VOLUME_NAMES
 from pvefleet.features.failover.salvage_checks import (
     on_zfs,
     original_names_are_free,
@@ -61,7 +62,7 @@ from pvefleet.model.verdict import is_blocked
 _SECONDS = 30.0
 _TIMEOUT = 20.0
 
-_RENAME = shell_script(__package__, "rename_volumes.sh", REFUSED=REFUSED)
+_RENAME = shell_script(__package__, "rename_volumes.sh", VOLUME_NAMES, REFUSED=REFUSED)
 
 
 def _unread(cluster: Cluster) -> str:

@@ -17,6 +17,7 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.copy import CopyKind
 from pvefleet.model.copies.listing import spare_copies
 from pvefleet.model.copies.old_volumes import OldVolumes, old_volumes, volume_name
+from pvefleet.model.guests.owed import departures
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target, has_no_zfs
 from pvefleet.model.replicas.target_only import (
     Pool,
@@ -67,7 +68,11 @@ def _volumes_of_restored_guests(cluster: Cluster, node: str, selector: str) -> I
         for volume in old.to_salvage:
             storage = view.storages.value[volume.partition(":")[0]]
             if not is_local_zfs(storage):
-                paths = new_paths(volume_name(volume), storage, cluster.node(node).volumes_on(storage.id).or_else(()))
+                names, time = (
+                    cluster.node(node).volumes_on(storage.id).or_else(()),
+                    departures(cluster)[old.vmid, node].at,
+                )
+                paths = new_paths(volume_name(volume), storage, names, time)
                 yield from (SalvagedVolume(old.vmid, *pair, lvm_storage=storage.id) for pair in paths.items())
             elif pool and (dataset := dataset_of(volume, view.storages.value)) in pool.datasets:
                 yield _salvaged_volume(cluster, old.vmid, dataset, pool)

@@ -9,6 +9,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.commands import REFUSED
 from pvefleet.facts.guests.machine_states import RUNNING
 from pvefleet.features.failover.decision import Relocated
+from pvefleet.features.failover.logical_volumes import check_paths
 from pvefleet.features.guests.real_state import machine_state
 from pvefleet.features.guests.steps.gates import (
     OWNERS_DISAGREE,
@@ -59,6 +60,10 @@ def never_ran_on_target(cluster: Cluster, *, guests: Sequence[Relocated], lost: 
             continue
         if is_running_on_target(cluster, guest):
             return unmet(f"guest {guest.vmid} is running on {guest.target}")
+        if guest.kept_volumes:
+            return unmet(
+                f"guest {guest.vmid} may have run on {guest.target}; LVM does not show whether a disk has changed"
+            )
         for name in guest.disks:
             pool = known_pool(cluster, guest.target)
             if not _is_newest(pool, name, guest.snapshot) or pool.datasets[name].written:
@@ -181,6 +186,11 @@ def disks_rolled_back(cluster: Cluster, *, node: str, guests: Sequence[Relocated
     known = unanimous_owners(cluster).or_none
     for guest in guests:
         if (known is not None and known.get(guest.vmid) != lost) or _failure(cluster, task_name("back", guest, key)):
+            continue
+        if guest.kept_volumes:
+            saved = [(storage, guest.saved_as(path)) for storage, path, _ in guest.kept_volumes]
+            if not (verdict := check_paths(cluster, node, present=saved)).met:
+                return verdict
             continue
         pool = known_pool(cluster, node)
         record = task_on(cluster, node=node, task=rollback_record(guest, key))

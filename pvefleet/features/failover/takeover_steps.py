@@ -204,7 +204,7 @@ def prepare_disks_step(node: str, guests: Sequence[Relocated], handover: Takeove
 
     A guest for which that fails stays where it is and does not block the others.
     """
-    vmids, keeps = tuple(guest.vmid for guest in guests), bool(guests[0].kept_from)
+    vmids, keeps = tuple(guest.vmid for guest in guests), bool(guests[0].kept_disks)
     return ActionStep(
         id=f"{'keep' if keeps else 'back'}/{node}",
         title=preparation_title(format_guests(guests), node, keeps=keeps),

@@ -98,7 +98,8 @@ def rescued_guests(cluster: Cluster) -> Mapping[int, RescuedGuest]:
     view, recorded = cluster.replication, owed.owed_failbacks(cluster)
     recovered = dict(ha_recoveries.recovered_guests(cluster))
     by_source = {vmid: node for vmid, node in _homes_by_job_source(view) if node in _dead_nodes(cluster)}
-    homes = by_source | dict(homes_by_disks(cluster)) | recovered | dict(_homes_by_black_box(cluster, view)) | recorded
+    homes = by_source | dict(homes_by_disks(cluster)) | recovered | dict(_homes_by_black_box(cluster, view))
+    homes.update(recorded)
     if homes:
         # These guests need a restore or a recovery from a replica, and have findings of their own.
         excluded = {*owed.held_guests(cluster).or_else(()), *guests_without_disks(cluster)}

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
+from pvefleet.core.findings.ha import HA_GUEST_IN_ERROR
 from pvefleet.core.findings.node import NODE_DOWN
 from pvefleet.core.findings.rescue import (
     DISCARD_FAILBACK,
@@ -20,6 +21,7 @@ from pvefleet.core.findings.rescue import (
 from pvefleet.core.formatting import listed, selector_for
 from pvefleet.facts.advice_needs import RECENT_BOOT_SECONDS
 from pvefleet.features.guests.ha_recoveries import overwritten_guests
+from pvefleet.features.guests.placement.volume_fit import recovery_from_copy
 from pvefleet.features.guests.rescue import RescuedGuest, Stage, moved_guests, start_command
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.advice.advice_facts import with_advice_facts
@@ -81,6 +83,20 @@ def with_way_back(cluster: Cluster, finding: Finding, *, vmid: int, node: str) -
     if is_rescued and [step.task for step in finding.advice] == ["guest.salvage"]:
         return finding.with_advice(replace(step, command=salvage_command(node)) for step in finding.advice)
     return finding
+
+
+def with_recovery_from_copy(cluster: Cluster, findings: Iterable[Finding]) -> Iterator[Finding]:
+    """Give an HA resource in error its disks first. HA may have recovered it on a node that has none."""
+    cluster = with_advice_facts(cluster)
+    for finding in findings:
+        vmid = finding.subject.partition(":")[2] if finding.code == HA_GUEST_IN_ERROR else ""
+        guest = cluster.guests_by_vmid.get(int(vmid)) if vmid.isdecimal() and _were_copies_read(cluster) else None
+        fix = recovery_from_copy(cluster, guest) if guest else ()
+        yield finding.with_advice((*fix, *finding.advice[-1:])) if fix else finding
+
+
+def _were_copies_read(cluster: Cluster) -> bool:
+    return cluster.was_polled(lambda node: node.zfs_datasets)
 
 
 def with_start_first(cluster: Cluster, findings: Iterable[Finding]) -> Iterator[Finding]:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.core.advice import NextStep, pvefleet_step, remark
+from pvefleet.core.advice import NextStep, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.failover import REPLICA_OF_UNKNOWN_GUEST, UNREPLICATED_DATA
@@ -297,6 +297,8 @@ class _MigrationProcedure(Procedure[Premise]):
                     f"{recovery.source} is needed any more, enable the job",
                     TaskCall("replication.enable", job),
                 )
+            if not recovery.guest.start:
+                yield suggest(TaskCall("cluster.status"))
         for guest in premise.trips:
             if guest.old_volumes and f"move/{guest.vmid}" in outcome.acted:
                 yield remark(

@@ -85,6 +85,10 @@ _RUN_IN_PROGRESS = (
     manual_step("Wait for the run that is in progress"),
     pvefleet_step("Show its log", TaskCall("replication.log --job {subject}")),
 )
+_FIRST_RUN_IN_PROGRESS = (
+    pvefleet_step("Wait for the run that is in progress", TaskCall("cluster.status --watch 10")),
+    replace(_RUN_IN_PROGRESS[-1], text="show its log", condition="If it takes long"),
+)
 _RUN_AGAIN = pvefleet_step("Then run the job", TaskCall("replication.run {subject}"))
 _RUN_WITH_CHECK = replace(_RUN_AGAIN, text="Run the job; its plan first checks the volumes on the target")
 _RETRY = replace(_RUN_AGAIN, text="run the job again", condition="If the logged error was temporary")
@@ -238,6 +242,8 @@ def _cannot_run_now(view: ReplicationView, row: JobRow) -> Fix:
         return _TARGET_OFFLINE
     if row.state is JobState.DISABLED:
         return JOB_DISABLED.fix
+    if row.running and row.state is JobState.NEVER:
+        return _FIRST_RUN_IN_PROGRESS
     return _RUN_IN_PROGRESS if row.running else ()
 
 

@@ -115,7 +115,7 @@ def _by_urgency(findings: Sequence[Finding]) -> list[Finding]:
     A fix that protects data comes first, because any other fix may be refused or may take long.
     A symptom gives way to a finding with a cause that has the same severity or the same subject.
     A dead node that is left to HA gives way to a critical HA finding, which says why its guests are still down.
-    A dead node that only awaits its repair gives way to a salvage on another node, which lets replication continue.
+    A dead node that only awaits its repair gives way to a salvage on another node, and to an HA resource in error.
     """
     problems = [finding for finding in findings if finding.severity is not Severity.INFO]
     is_ha_stuck = any(finding.code.startswith(_CRITICAL_HA_PREFIX) for finding in problems)
@@ -125,7 +125,7 @@ def _by_urgency(findings: Sequence[Finding]) -> list[Finding]:
     # A held guest may wait for a decision, which must not keep another guest off.
     has_start = any(finding.code == held_guests.START_OWED for finding in problems)
     of_holds = {finding.advice for finding in problems if has_start and finding.code == held_guests.GUESTS_HELD}
-    can_salvage = any(_first_task(finding) == "guest.salvage" for finding in problems)
+    can_act = any(_first_task(found) == "guest.salvage" or found.code == ha.HA_GUEST_IN_ERROR for found in problems)
     is_diverging = any(finding.code in _ALREADY_DIVERGING for finding in problems)
 
     def position(finding: Finding) -> int:
@@ -135,7 +135,7 @@ def _by_urgency(findings: Sequence[Finding]) -> list[Finding]:
             return -1
         if finding in left_to_ha:
             return 2
-        if finding.advice in of_holds or (can_salvage and _is_dead_node_with(finding, "node.why")):
+        if finding.advice in of_holds or (can_act and _is_dead_node_with(finding, "node.why")):
             return 1
         return int(_is_symptom(finding) and (finding.severity in severities or finding.subject in subjects))
 

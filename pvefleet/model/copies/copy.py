@@ -63,6 +63,11 @@ class Copy:
         return self.kind in (CopyKind.FORMER_OWNER, CopyKind.SALVAGED)
 
     @property
+    def is_on_zfs(self) -> bool:
+        """Whether the *volumes* are datasets. A volume ID begins with its storage and a colon, before any slash."""
+        return all(":" not in volume.partition("/")[0] for volume in self.volumes)
+
+    @property
     def rank(self) -> tuple[int, bool]:
         """The lowest rank wins: the newest copy, and of two with the same time, the one with later writes."""
         return -(self.time or 0), not self.has_own_writes

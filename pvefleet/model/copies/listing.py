@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
+from pvefleet.core.storage.types import Backend, backend_of
 from pvefleet.facts.backup.backups import RestorePoint
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
@@ -14,7 +16,7 @@ from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.copy import Copy, CopyKind
 from pvefleet.model.copies.old_volumes import old_volumes, volume_name
-from pvefleet.model.copies.zfs import LocalDisk, copies_in_pool
+from pvefleet.model.copies.zfs import MAX_COUNTER, LocalDisk, copies_in_pool
 from pvefleet.model.guests import owed
 from pvefleet.model.guests.identity import creation_time
 from pvefleet.model.maybe import Maybe
@@ -23,7 +25,8 @@ from pvefleet.model.replicas.unsalvaged import job_to
 from pvefleet.model.replicas.volumes import dataset_of, disk_volumes, local_disks
 
 COPY_READS = (GUEST_CONFIGS, REPLICATION, REPLICATION_CONFIG, ZFS, LOCAL_VOLUMES, OWED_STARTS)
-_NOT_ON_ZFS = "a failover can use only copies on ZFS"
+_SALVAGED = re.compile(r"salvage-(?P<number>[0-9]+)-vm-(?P<vmid>[0-9]+)-disk-")
+_SALVAGE_PREFIX = re.compile(r":salvage-[0-9]+-")
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,17 +94,37 @@ def _on_node(cluster: Cluster, guest: _Disks, node: str) -> Iterator[Copy]:
 
 
 def _beside_zfs(cluster: Cluster, guest: _Disks, node: str, departure: owed.Departure | None) -> Iterator[Copy]:
-    """Yield the recorded old volumes on other storage than ZFS, and the salvaged logical volumes."""
-    old, time = old_volumes(cluster, guest.vmid, node), departure.at or None if departure else None
+    """Yield the recorded old volumes on other storage than ZFS, and then the salvaged logical volumes, newest first."""
+    old, volumes = old_volumes(cluster, guest.vmid, node), [volume for _, volume in guest.others]
     zfs_names = {disk.dataset.rpartition("/")[2] for disk in guest.disks}
-    sets = {"": [volume for volume in (*old.to_salvage, *old.kept) if volume_name(volume) not in zfs_names]}
-    for storage in dict.fromkeys(volume.partition(":")[0] for _, volume in guest.others):
+    salvaged: dict[int, list[str]] = {}
+    for storage in dict.fromkeys(volume.partition(":")[0] for volume in volumes):
         for name in sorted(cluster.node(node).volumes_on(storage).or_else(())):
-            prefix, is_own, _ = name.partition(f"-vm-{guest.vmid}-disk-")
-            if is_own and prefix.startswith("salvage-") and prefix.count("-") == 1:
-                sets.setdefault(prefix, []).append(f"{storage}:{name}")
-    for prefix, volumes in sets.items():
-        if volumes:
-            kind = CopyKind.SALVAGED if prefix else CopyKind.FORMER_OWNER
-            missing = tuple(key for key, _ in guest.others[len(volumes) :])
-            yield Copy(_NOT_ON_ZFS, time, kind, node, tuple(volumes), missing, Maybe.YES, departure is not None)
+            if (match := _SALVAGED.match(name)) and int(match["vmid"]) == guest.vmid:
+                salvaged.setdefault(int(match["number"]), []).append(f"{storage}:{name}")
+    in_place = [volume for volume in (*old.to_salvage, *old.kept) if volume_name(volume) not in zfs_names]
+    failed_at = departure.at if departure else 0
+    sets = [(CopyKind.SALVAGED, number, salvaged[number]) for number in sorted(salvaged, reverse=True)]
+    if in_place:
+        # Once the old disks are salvaged, a volume with an old name comes from a new transfer.
+        sets.insert(0, (CopyKind.FORMER_OWNER, failed_at if max(salvaged, default=0) < failed_at else 0, in_place))
+    for kind, time, present in sets:
+        is_recorded = time >= failed_at > 0
+        names = {_SALVAGE_PREFIX.sub(":", volume): volume for volume in present}
+        missing = (*(key for key, volume in guest.others if volume not in names), *(disk.key for disk in guest.disks))
+        copy = Copy(
+            "", time if time > MAX_COUNTER else None, kind, node, tuple(present), missing, Maybe.YES, is_recorded
+        )
+        if not (departure and is_recorded):
+            yield replace(copy, problem="no record shows which disks of the guest these are")
+        elif missing or [volume for volume in departure.volumes if volume in volumes] != volumes:
+            yield replace(copy, problem="the disks have other names than the guest's present disks")
+        elif not all(_is_thin(cluster, volume) for volume in volumes):
+            yield replace(copy, problem="only disks on ZFS or LVM-thin can be saved in a snapshot")
+        else:
+            yield replace(copy, volumes=tuple(names[volume] for volume in volumes))
+
+
+def _is_thin(cluster: Cluster, volume: str) -> bool:
+    storage = cluster.storages.value.get(volume.partition(":")[0])
+    return storage is not None and backend_of(storage) is Backend.LVM_THIN

@@ -24,6 +24,8 @@ from pvefleet.model.replicas.target_only import Pool
 from pvefleet.model.replicas.volumes import latest_common_snapshot, replication_time_of
 
 _SET_ASIDE = re.compile(r"(?P<parent>.*)/(?P<prefix>salvage-(?P<time>[0-9]+)|old-[0-9.]+)-(?P<name>[^/]+)")
+MAX_COUNTER = 1000
+"""The number in a salvaged name is the time of the data. If that was unknown, the number counts from 0."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,9 +161,10 @@ def _set_aside(guest: GuestDisks, pool: Pool) -> Iterator[tuple[Copy, Mapping[st
         if match := _SET_ASIDE.fullmatch(dataset):
             volumes = sets.setdefault((match["prefix"], int(match["time"] or 0)), {})
             volumes[f"{match['parent']}/{match['name']}"] = dataset
-    for (prefix, time), volumes in sorted(sets.items(), reverse=True):
+    for (prefix, number), volumes in sorted(sets.items(), reverse=True):
         if any(disk.dataset in volumes for disk in guest.disks):
             is_salvage = prefix.startswith("salvage")
+            time = number if number > MAX_COUNTER else 0
             problem = "" if time else f"the age of the renamed disks {prefix}-* is unknown"
             is_unique = Maybe.YES if is_salvage else Maybe.UNKNOWN
             yield Copy(problem, time or None, CopyKind.SALVAGED, is_unique=is_unique), volumes

@@ -194,7 +194,7 @@ def test_writes_on_the_former_owner_are_kept_after_ha_moved_the_guest_without_di
 def test_a_snapshot_that_only_the_former_owner_has_is_not_rolled_back(stage: Stage) -> None:
     stage.world.pools.snapshot("vm-100-disk-0", "before-upgrade", 10, "pve03")
 
-    (guest,) = planned(stage, SWITCHOVER).guests
+    start(stage, SWITCHOVER)
 
-    assert not guest.target
-    assert "keep that data: mv /etc/pve/nodes/pve02/qemu-server/100.conf /etc/pve/nodes/pve03/" in guest.why
+    assert stage.world.running_on == {100: "pve03"}
+    assert "before-upgrade" in stage.world.pools.volume("pve03", "vm-100-disk-0").names

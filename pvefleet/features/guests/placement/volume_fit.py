@@ -11,9 +11,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from shlex import join
 
-from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
+from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import listed
+from pvefleet.core.formatting import listed, span
 from pvefleet.core.storage.naming import copied_name
 from pvefleet.core.storage.types import Backend, backend_of, is_local
 from pvefleet.core.task_call import TaskCall
@@ -26,8 +26,8 @@ from pvefleet.features.guests.volume_snapshots import is_snapshot_listed
 from pvefleet.features.guests.volume_users import search_command, snapshot_is_unreferenced, volume_is_stale_copy
 from pvefleet.model.advice.deletion import Deletion
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.copies.copy import Copy, CopyKind, best_copy
-from pvefleet.model.copies.listing import spare_copies
+from pvefleet.model.copies.copy import best_copy
+from pvefleet.model.copies.listing import guest_copies
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.replicas.jobs import JobPlace
 from pvefleet.model.replicas.target_only import pool_of, replicated_datasets
@@ -39,6 +39,7 @@ _DISK = re.compile(r"[^/:]+:(?:.*/)?(?:vm|base|subvol|basevol)-[0-9]+-(?!cloudin
 _BASE = re.compile(r"([^:]+:base(?:vol)?-([0-9]+)-[^/]+)/")
 _CLOUD_INIT_VOLUME = re.compile(r"[^/:]+:(?:vm-[0-9]+-cloudinit(?:\.\w+)?|[0-9]+/vm-[0-9]+-cloudinit\.\w+)")
 _DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
+_RECENT_COPY_SECONDS = 86400
 
 
 def attached_disks(guest: Guest) -> dict[str, str]:
@@ -207,9 +208,8 @@ def _nodes_with(cluster: Cluster, volumes: list[str]) -> list[str]:
 def _missing_volume(cluster: Cluster, guest: Guest, key: str, volume: str) -> Obstacle:
     why, storage = f"{key} needs {volume}, which does not exist on {guest.node}", volume.partition(":")[0]
     backups = pvefleet_step("list the backups", TaskCall("guest.backups", guest.vmid), condition="If the disk is lost")
-    best = best_copy(spare_copies(cluster, guest.vmid))
-    if best and best.kind is CopyKind.SALVAGED:
-        return Obstacle(f"{why}; its best copy is {best.noun}", Need.VOLUME, fix=_use_salvaged(guest, best))
+    if fix := recovery_from_copy(cluster, guest):
+        return Obstacle(why, Need.VOLUME, fix=fix)
     if holders := _nodes_with(cluster, [volume]):
         copy = manual_step(f"Copy the volume to {guest.node} with pvesm export and pvesm import")
         show = native_step(f"Show it on {holders[0]}", f"pvesm list {storage} --vmid {guest.vmid}", node=holders[0])
@@ -221,16 +221,26 @@ def _missing_volume(cluster: Cluster, guest: Guest, key: str, volume: str) -> Ob
     return Obstacle(why, Need.VOLUME, fix=(native_step(text, f"pvesm list {storage}", node=guest.node), backups))
 
 
-def _use_salvaged(guest: Guest, copy: Copy) -> Fix:
-    copies = pvefleet_step("Compare the copies and backups", TaskCall("guest.backups", guest.vmid))
-    if copy.node != guest.node:
-        command = TaskCall("guest.switchover --guests", guest.vmid, "--to", copy.node)
-        return copies, pvefleet_step("start the guest from that copy", command, condition="If no newer one returns")
-    saves = [join(("zfs", "snapshot", f"{name}@salvage-{copy.time}")) for name in copy.volumes]
-    renames = [join(("zfs", "rename", name, re.sub(r"/salvage-[0-9]+-", "/", name))) for name in copy.volumes]
-    text = f"save that copy in a snapshot and give it its old name, on {guest.node}"
-    command = " && ".join((*saves, *renames))
-    return copies, native_step(text, command, node=guest.node, condition="If no newer one returns")
+def recovery_from_copy(cluster: Cluster, guest: Guest) -> Fix:
+    """Return the steps that give a guest without disks its best copy on ZFS; none if it has its disks or no copy."""
+    copies = guest_copies(cluster, guest.vmid)
+    best = best_copy(copy for copy in copies[1:] if copy.is_on_zfs)
+    if best is None or best.time is None or not copies[0].missing:
+        return ()
+    age, compare = cluster.replication.clock - best.time, TaskCall("guest.backups", guest.vmid)
+    origin = remark(f"The guest's disks are missing on {guest.node}, and {best.noun} is {span(max(0.0, age))} old")
+    if best.node != guest.node:
+        use = pvefleet_step(
+            "Start the guest from it", TaskCall("guest.switchover --guests", guest.vmid, "--to", best.node)
+        )
+    else:
+        saves = [join(("zfs", "snapshot", f"{name}@salvage-{best.time}")) for name in best.volumes]
+        renames = [join(("zfs", "rename", name, re.sub(r"/salvage-[0-9]+-", "/", name))) for name in best.volumes]
+        text = f"Save it in a snapshot and give it its old name, on {guest.node}"
+        use = native_step(text, " && ".join((*saves, *renames)), node=guest.node)
+    if age > _RECENT_COPY_SECONDS:
+        return origin, manual_step("Check whether a backup is newer"), pvefleet_step("List them", compare), use
+    return origin, use, pvefleet_step("", compare, condition="To list all copies and backups")
 
 
 def _return_to(cluster: Cluster, guest: Guest, node: str) -> Fix:

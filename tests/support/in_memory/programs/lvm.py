@@ -1,7 +1,8 @@
-"""``lvs`` and ``lvrename`` for the volume group ``pve``, and the migration of its volumes that have content."""
+"""``lvs``, ``lvcreate`` and ``lvrename`` for the volume group ``pve``, and the migration of its volumes."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import chain, count
 
 from lab.pve.cfs import CommandError
@@ -36,6 +37,21 @@ def lvrename(call: Call) -> str:
         raise CommandError(f'Logical Volume "{new}" already exists in volume group "pve"', 5)
     _move(call.world, (call.name, old), (call.name, new))
     return f'  Renamed "{old}" to "{new}" in volume group "pve"'
+
+
+def lvcreate(call: Call) -> str | None:
+    """Take a thin snapshot."""
+    if list(call.argv[1:3]) != ["-s", "-n"]:
+        return None
+    world, new, origin = call.world, call.argv[3], call.argv[4].removeprefix("/dev/pve/")
+    if origin not in _names(world, call.name):
+        raise CommandError(f"Snapshot origin LV {origin} not found in Volume group pve.", 5)
+    if new in _names(world, call.name):
+        raise CommandError(f'Logical Volume "{new}" already exists in volume group "pve"', 5)
+    world.storage_contents[call.name][LOCAL_LVM] = (*_names(world, call.name), new)
+    if volume := world.plain_volumes.get((call.name, f"{LOCAL_LVM[0]}:{origin}")):
+        world.plain_volumes[call.name, f"{LOCAL_LVM[0]}:{new}"] = replace(volume)
+    return f'  Logical volume "{new}" created.'
 
 
 def move_disks(world: World, vmid: int, target: str) -> None:

@@ -40,6 +40,7 @@ PROGRAMS: dict[str, Program] = {
     "ip": host.ip,
     "journalctl": systemd.journalctl,
     "kill": host.kill,
+    "lvcreate": lvm.lvcreate,
     "lvrename": lvm.lvrename,
     "lvs": lvm.lvs,
     "nft": host.nft,

@@ -155,7 +155,12 @@ class DefaultAnswers:
     def _boot_records(self, node: WorldNode) -> Answer:
         return 0, "", ""
 
+    lists_boot_tasks = False
+    """Whether a node that has booted within a day lists its task history as the tasks around that boot."""
+
     def _recent_boot_tasks(self, node: WorldNode) -> Answer:
+        if self.lists_boot_tasks and node.uptime < 86400:
+            return self._task_history(node)
         return 0, "complete\n", ""
 
     def _pending_imports(self, node: WorldNode) -> Answer:
