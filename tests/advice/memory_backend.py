@@ -48,7 +48,7 @@ from tests.support.in_memory.world import World, WorldConnection
 from tests.support.staged_fleet import StageEnvironment, fleet_for_stage
 
 _READ_ONLY = (
-    r"^(journalctl(?! -q)|uptime|ps|pgrep|df|ls|grep|head|lvs|diff"
+    r"^(journalctl(?! -q)|uptime|ps|pgrep|df|ls|grep|head|lvs(?! --reportformat)|diff"
     r"|corosync-qnetd-tool -l|corosync-cfgtool -s"
     r"|systemctl status|pvesm status|pvesm list \S+$|zfs list(?! -H -o name \S)|zpool list)( |$)"
 )

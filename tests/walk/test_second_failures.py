@@ -154,7 +154,7 @@ def test_a_backup_that_is_newer_than_the_old_disk_is_preferred(tmp_path):
         site.back_up(100)
         site.die("pve01")
 
-        assert site.type(failover("pve01")) == 3
+        assert site.type(f"{failover('pve01')} --off pve01='plug pulled'") == 3
         assert "FOV-W-0033" in text(site)
         assert site.last.endswith("guest.restore 100"), site.screen_text
 
@@ -198,7 +198,7 @@ def test_a_refused_failover_records_the_start_and_a_discard_ends_it(tmp_path):
 def test_guest_backups_lists_every_copy(tmp_path):
     with cluster(tmp_path, Guest(100, "two-jobs"), ["pve01", "pve02"], backup=True) as site:
         site.die("pve03")
-        assert site.type(f"{failover('pve03')} --to pve01") == 0
+        assert site.type(f"{failover('pve03')} --to pve02") == 0
         site.come_back("pve03")
 
         def copies():
@@ -207,7 +207,7 @@ def test_guest_backups_lists_every_copy(tmp_path):
             assert len(guest["backups"]) == 1
             return {(copy["kind"], copy["node"], copy["complete"], copy["unique"]) for copy in guest["copies"]}
 
-        others = {("attached", "pve01", True, True), ("replica", "pve02", True, False)}
+        others = {("attached", "pve02", True, True), ("replica", "pve01", True, False)}
         assert copies() == {*others, ("former-owner", "pve03", True, True)}
         assert site.type("pvefleet guest.salvage pve03") == 0
         assert copies() == {*others, ("salvaged", "pve03", True, True)}

@@ -247,7 +247,7 @@ class Failover(Procedure[Premise]):
         for vmid in (guest.vmid for guest in premise.going if guest.needs_rollback):
             text = f"repeat the interrupted rollback of guest {vmid} before you start it; the command is shown by"
             yield pvefleet_step(text, TaskCall("guest.list", vmid))
-        yield from filter(None, map(failover_findings.kept_snapshot_step, premise.going))
+        yield from filter(None, map(failover_findings.kept_snapshot_step, premise.going if outcome.done else ()))
         to_restore = premise.without_replica if outcome.observe else ()
         if staying := [vmid for vmid in premise.staying if vmid not in to_restore]:
             yield remark(f"left on {lost} and down, unless recovered by HA: {gates.format_vmids(staying)}")
