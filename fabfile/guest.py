@@ -354,6 +354,8 @@ def backups(c, guests="@all"):
     Shows the restore points on vzdump and Proxmox Backup Server storages,
     newest first, with their verification state and whether their encryption key
     is present. Deleted guests are listed with the name from their newest backup.
+    A second table has the other copies of each guest: its replicas, the disks on
+    its former nodes, and its salvaged disks.
     Needs no quorum. -H limits the list to the backups that the given nodes can
     read; -o name prints the volume IDs.
     Exit codes: 0 OK, 2 the selector is invalid or matches no guest, 4 warnings
