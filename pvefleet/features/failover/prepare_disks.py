@@ -67,9 +67,12 @@ def preparation_title(guests: str, node: str, *, keeps: bool) -> str:
 def prepare_command(guest: Relocated, key: str) -> Command:
     """Return the command for the guest's new node. *key* identifies the failover."""
     arguments, shown = [*guest.back], [f"zfs rollback -r {dataset}@{guest.snapshot}" for dataset in guest.back]
+    aside = f"old-{guest.snapshot.rpartition('-')[2]}"
+    if any(source != disk for disk, source in guest.kept_disks.items()):
+        shown.append(f"rename any volume that has taken a disk's name to {aside}-NAME")
     for disk, source in guest.kept_disks.items():
         parent, _, name = disk.rpartition("/")
-        arguments += (disk, source, f"{parent}/old-{guest.snapshot.rpartition('-')[2]}-{name}")
+        arguments += (disk, source, f"{parent}/{aside}-{name}")
         if source != disk:
             shown.append(f"{'lvrename' if guest.kept_volumes else 'zfs rename'} {source} {disk}")
         lvm = f"lvcreate -s -n {guest.snapshot}-{name} {disk}"
