@@ -17,7 +17,10 @@ _PROGRAMS = {
     "initramfs.sh": LIB / "initramfs.sh",
     "nas.sh": Path("/usr/sbin/nas"),
 }
-_REAL_PROGRAMS = (*(f"usr/sbin/{name}" for name in ("lvs", "vgs", "pvs", "lvrename", "dmsetup")), "usr/bin/btrfs")
+_REAL_PROGRAMS = (
+    *(f"usr/sbin/{name}" for name in ("lvs", "vgs", "pvs", "lvcreate", "lvrename", "dmsetup")),
+    "usr/bin/btrfs",
+)
 """Debian's programs, which other labs may replace by an emulation."""
 _REMOVED = (
     "usr/sbin/zfs",
