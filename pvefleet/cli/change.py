@@ -273,7 +273,7 @@ def _record_refusal(planned: planning.Planned, context: RunContext, options: Cha
     except NodeError:
         has_succeeded = False
     if not options.quiet:
-        present_note(f"{'done' if has_succeeded else 'failed'}: {step.title}")
+        present_note(f"pvefleet's own record {'was' if has_succeeded else 'could not be'} updated: {step.title}")
 
 
 def _agrees_to_stop(blocker: stopped_runs.LostRunMayBeActive) -> bool:

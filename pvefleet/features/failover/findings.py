@@ -38,6 +38,7 @@ from pvefleet.features.failover.decide import FailoverOptions, decide_failover
 from pvefleet.features.failover.decision import Decision, Rejected, Relocated
 from pvefleet.features.guests.placement.fit import doubt_findings
 from pvefleet.features.guests.placement.host_tuning import host_tuning_findings
+from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import unanimous_owners
 from pvefleet.model.membership import Membership, unresponsive_members
@@ -241,20 +242,16 @@ def failover_row(guest: Relocated, lost: str, now: float = 0.0) -> GuestMove:
     )
 
 
-def kept_snapshot_step(guest: Relocated) -> NextStep | None:
-    """Return the note on the snapshot that has saved the guest's old disks, if there is one."""
-    if guest.kept_volumes:
-        text = (
-            f"thin snapshots have the disks of guest {guest.vmid} from before this start. List them on {guest.target}"
-        )
-        return native_step(text, f"lvs | grep {guest.snapshot}-", node=guest.target)
-    if not guest.kept_from:
-        return None
-    text = (
-        f"snapshot {guest.snapshot} has the disks of guest {guest.vmid} from before this start, and blocks a rollback "
-        f"to older snapshots until you destroy it. List it on {guest.target}"
-    )
-    return native_step(text, f"zfs list -t snapshot | grep @{guest.snapshot}", node=guest.target)
+def kept_snapshot_steps(guests: Sequence[Relocated]) -> Iterator[NextStep]:
+    """Yield a note for each node on which snapshots have saved old disks."""
+    for node in dict.fromkeys(guest.target for guest in guests if guest.kept_disks):
+        kept = [guest for guest in guests if guest.target == node and guest.kept_disks]
+        text = f"snapshots have the disks of {format_vmids([guest.vmid for guest in kept])} from before this start"
+        if any(guest.kept_from for guest in kept):
+            text += ", and block a rollback to older snapshots until you destroy them"
+            yield native_step(f"{text}. List them on {node}", "zfs list -t all | grep -e @salvage- -e /old-", node=node)
+        if any(guest.kept_volumes for guest in kept):
+            yield native_step(f"{text}. List those on LVM on {node}", "lvs | grep -e salvage- -e old-", node=node)
 
 
 def _reasons(rejected: Sequence[Rejected]) -> tuple[str, ...]:

@@ -161,7 +161,7 @@ class Failover(Procedure[Premise]):
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         going, not_moved = premise.going, set(premise.staying)
-        until = f"{self.wish.lost} is back and the guests are failed back"
+        until = f"{self.wish.lost} is back and has been replicated to"
         staying = (guest for guest in cluster.guests if guest.vmid in not_moved)
         return (
             *impact_line("started on another node", (guest for guest in going if guest.start)),
@@ -247,7 +247,7 @@ class Failover(Procedure[Premise]):
         for vmid in (guest.vmid for guest in premise.going if guest.needs_rollback):
             text = f"repeat the interrupted rollback of guest {vmid} before you start it; the command is shown by"
             yield pvefleet_step(text, TaskCall("guest.list", vmid))
-        yield from filter(None, map(failover_findings.kept_snapshot_step, premise.going if outcome.done else ()))
+        yield from failover_findings.kept_snapshot_steps(premise.going if outcome.done else ())
         to_restore = premise.without_replica if outcome.observe else ()
         if staying := [vmid for vmid in premise.staying if vmid not in to_restore]:
             yield remark(f"left on {lost} and down, unless recovered by HA: {gates.format_vmids(staying)}")

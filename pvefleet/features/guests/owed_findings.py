@@ -50,7 +50,8 @@ def _start_findings(cluster: Cluster) -> Iterator[Finding]:
 
 def _start_finding(cluster: Cluster, node: str, starts: list[OwedStart]) -> Finding:
     vmids, is_reachable = [start.vmid for start in starts], cluster.responding_node(node) is not None
-    evidence = list(dict.fromkeys(f"left out by {start.by}: {start.reason}" for start in starts))
+    lines = (f"{'recorded' if start.failed_node else 'left out'} by {start.by}: {start.reason}" for start in starts)
+    evidence = list(dict.fromkeys(lines))
     if is_reachable and (unsure := [start.vmid for start in starts if owed.may_have_run(cluster, start)]):
         evidence.append(f"the task history of {node} does not show whether {format_vmids(unsure)} ran in the meantime")
     return START_OWED.finding(

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
+from pvefleet.core.findings.failover import UNREPLICATED_DATA
 from pvefleet.core.findings.ha import HA_GUEST_IN_ERROR
 from pvefleet.core.findings.node import NODE_DOWN
 from pvefleet.core.findings.rescue import (
@@ -39,6 +40,12 @@ def failback_findings(cluster: Cluster) -> Iterator[Finding]:
         places = f"now on {listed(sorted({guest.node for guest in guests}))}"
         old_data = [line for vmid in vmids for line in old_volumes(cluster, vmid, home).evidence]
         yield FAILBACK_PENDING.finding(home, message, [places, *old_data], fix=_way_back(guests), affected=vmids)
+    for guest in (guest for guest in moved_guests(cluster) if guest.stage is Stage.BACK and not guest.fails_back):
+        if (old := old_volumes(cluster, guest.vmid, guest.home)).needs_salvage:
+            message = f"{guest.home} has old disks of guest {guest.vmid}, with data that the guest lacks"
+            fix = (replace(SALVAGE, text="Save them", command=salvage_command(guest.home)),)
+            volumes = (*old.to_salvage, *old.unknown)
+            yield UNREPLICATED_DATA.finding(str(guest.vmid), message, volumes, fix=fix, affected=(guest.vmid,))
     for home in dict.fromkeys(guest.home for guest in moved_guests(cluster) if guest.is_optional):
         vmids = [guest.vmid for guest in moved_guests(cluster, home) if guest.is_optional]
         machine = cluster.node(home).machine.or_none
@@ -56,14 +63,14 @@ def failback_findings(cluster: Cluster) -> Iterator[Finding]:
 def _by_returned_node(cluster: Cluster) -> Mapping[str, Sequence[RescuedGuest]]:
     found: dict[str, list[RescuedGuest]] = {}
     for guest in moved_guests(cluster):
-        if guest.stage in (Stage.BACK, Stage.SAVED) and not guest.is_optional:
+        if guest.stage in (Stage.BACK, Stage.SAVED) and guest.fails_back and not guest.is_optional:
             found.setdefault(guest.home, []).append(guest)
     return found
 
 
 def _way_back(guests: Sequence[RescuedGuest]) -> Fix:
     if any(guest.stage is Stage.BACK for guest in guests):
-        return (SALVAGE, FAIL_BACK) if any(guest.fails_back for guest in guests) else (SALVAGE,)
+        return SALVAGE, FAIL_BACK
     return (FAIL_BACK, DISCARD_FAILBACK) if any(guest.by_failover for guest in guests) else (FAIL_BACK,)
 
 

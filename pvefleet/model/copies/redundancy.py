@@ -19,7 +19,7 @@ def last_copy_lines(cluster: Cluster, taken: Mapping[int, Set[str]], *, until: s
     for vmid, nodes in sorted(taken.items()):
         copies = spare_copies(cluster, vmid) if nodes else ()
         in_place = {copy.node for copy in copies if not copy.problem and copy.kind is not CopyKind.SALVAGED}
-        if nodes & in_place:
+        if any(copy.node in nodes and not copy.problem for copy in copies):
             (reduced if in_place - nodes else unprotected).append(str(vmid))
     for vmids, what in ((unprotected, "no replica"), (reduced, "fewer replicas")):
         if vmids:

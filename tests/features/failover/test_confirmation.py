@@ -106,8 +106,8 @@ def test_the_failover_impact_shows_the_upper_bound_of_the_data_loss(stage: Stage
     assert report.impact == (
         "started on another node: VM 100, VM 101",
         "not moved by this run: VM 102",
-        "no replica until pve02 is back and the guests are failed back: guest 100",
-        "fewer replicas until pve02 is back and the guests are failed back: guest 101",
+        "no replica until pve02 is back and has been replicated to: guest 100",
+        "fewer replicas until pve02 is back and has been replicated to: guest 101",
         "worst-case data loss: about 12m of writes (VM 100)",
     )
 

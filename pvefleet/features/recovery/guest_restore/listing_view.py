@@ -39,7 +39,7 @@ _COPY_COLUMNS = (
     Column("NODE"),
     Column("AGE", right=True),
     Column("UNIQUE DATA"),
-    Column("STATUS", shrink_order=1),
+    Column("STATUS"),
     Column("VOLUMES", shrink_order=2, hide_if_cut=True),
 )
 _UNKNOWN: Cell = ("?", "unseen")
@@ -60,6 +60,9 @@ def print_guest_backups(report: GuestBackupsReport, console: Console) -> None:
     if rows := [_copy_row(guest, copy) for guest in report.guests if guest.copies[1:] for copy in guest.copies]:
         console.print()
         print_rows(_COPY_COLUMNS, rows, console)
+        for guest in (guest for guest in report.guests if guest.copies[1:]):
+            for copy in (copy for copy in guest.copies if copy.problem):
+                console.print(Text(f"{guest.vmid}, {copy.kind} on {copy.node}: {copy.problem}"))
     console.print()
     print_report_findings(report, console)
 
@@ -72,7 +75,7 @@ def _copy_row(guest: GuestBackups, copy: ListedCopy) -> tuple[Cell, ...]:
         copy.node,
         age if copy.age_seconds is None else span(copy.age_seconds),
         {True: "yes", False: "no", None: _UNKNOWN}[copy.unique],
-        (copy.problem, "warn") if copy.problem else "complete",
+        ("unusable" if copy.complete else "incomplete", "warn") if copy.problem else "complete",
         ", ".join(copy.volumes),
     )
 
