@@ -196,9 +196,12 @@ def postponed_reverts(
     steps = steps_of(abort_lanes(runs.lanes_of(run.header, procedure), run.entries))
     titles = [step.title for step in steps]
     acting = lease_storage.acting_nodes(steps)
-    if not titles or down or acting.intersection(unreachable_holders(context, known, run)):
+    if not titles or down:
         return titles
     cluster = context.observe(frozenset({RUN_STORAGE}))
+    # A shutdown of the whole cluster has no node that waits for a repair.
+    if cluster.quorate_nodes and acting.intersection(unreachable_holders(context, known, run)):
+        return titles
     unwritable = lease_storage.blocking_findings(cluster, acting)
     return titles if unwritable or find_split_brain(cluster) else []
 

@@ -166,6 +166,11 @@ def _has_a_replicated_guest_in_ha_error(facts: ClusterFacts) -> bool:
     return False
 
 
+def _has_a_disabled_job(facts: ClusterFacts) -> bool:
+    files = (node[REPLICATION].jobs.or_none for node in facts.responding_nodes)
+    return any(job.disabled for file in files if file for job in file.jobs)
+
+
 def _has_a_restart_loop(facts: ClusterFacts) -> bool:
     states = ((node, seen.or_else({})) for node in facts.nodes if (seen := node.get(UNIT_STATES)))
     return any(unit.is_looping(node.machine.or_none) for node, units in states for unit in units.values())
@@ -196,6 +201,7 @@ FIND_OLD_VOLUMES = AdviceNeed((LOCAL_VOLUMES, ZFS, REPLICATION), _may_have_old_v
 FIND_RECOVERED_GUESTS = AdviceNeed((HA_RECOVERIES, GUEST_CONFIGS, TASK_HISTORY), _has_an_ha_node_crashed)
 FIND_CRASHED_GUESTS = AdviceNeed((BOOT_RECORDS, GUEST_CONFIGS, TASK_HISTORY), _may_have_lost_a_guest_in_a_crash)
 FIND_COPY = AdviceNeed((GUEST_CONFIGS, ZFS), _has_a_replicated_guest_in_ha_error)
+FIND_RESCUE = AdviceNeed((OWED_STARTS, HA, GUESTS, *FIND_RECOVERED_GUESTS.sections), _has_a_disabled_job)
 RECONNECT_NODE = AdviceNeed((ISOLATION,))
 START_SERVICE = AdviceNeed((UNIT_JOURNALS,))
 END_RESTART_LOOP = AdviceNeed((LOOP_JOURNALS,), _has_a_restart_loop)
@@ -204,6 +210,14 @@ RUN_A_CHANGE = AdviceNeed((RUNS,))
 NEEDS = (
     *(POWER_ON_NODE, START_UNLOCKED_GUEST, RECONNECT_NODE, START_SERVICE, RUN_A_CHANGE),
     *(REPAIR_JOB, REPAIR_START, REPAIR_MIGRATION, REPAIR_BACKUP, REPAIR_STORAGE, SALVAGE_DATA, CONFIRM_OWED_GUEST),
-    *(FIND_OLD_VOLUMES, FIND_RECOVERED_GUESTS, FIND_CRASHED_GUESTS, FIND_COPY, END_RESTART_LOOP, WAIT_FOR_COROSYNC),
+    *(
+        FIND_OLD_VOLUMES,
+        FIND_RECOVERED_GUESTS,
+        FIND_CRASHED_GUESTS,
+        FIND_COPY,
+        FIND_RESCUE,
+        END_RESTART_LOOP,
+        WAIT_FOR_COROSYNC,
+    ),
 )
 IN_FIRST_POLL = frozenset(section for need in NEEDS if need.occurs is None for section in need.sections)

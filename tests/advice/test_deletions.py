@@ -43,8 +43,7 @@ MAY_SPELL_A_DELETION = {
     "features/snapshots/orphans.py",
     "features/snapshots/volume_orphans.py",
     # These run the command in a step, behind the step's gate.
-    "features/failover/from_replica.py",
-    "features/failover/takeover_steps.py",
+    "features/failover/prepare_disks.py",
     "features/recovery/guest_restore/trial_program.py",
     "features/replication/steps.py",
     "features/snapshots/node_tasks.py",

@@ -96,7 +96,7 @@ def leases(site):
 
 def assert_rescued(site, wish=""):
     """The last lines bring every guest back and free the lease. After the node's return, the cluster is healthy."""
-    assert site.turn(wish) == "stop", screens(site)
+    assert site.turn(wish) == "manual", screens(site)
     assert (site.down_guests(), leases(site)) == ([], []), screens(site)
     for node in list(site.off):
         site.come_back(node)
@@ -146,7 +146,7 @@ def test_a_restore_that_loses_its_target_fails_at_once_and_leads_to_the_rescue(t
         assert site.last.endswith(" cluster.status")
         move_to_another_workstation(site)
         site.wait(120.0)
-        assert site.turn() == "stop", screens(site)
+        assert site.turn() == "manual", screens(site)
         assert (site.down_guests(), leases(site)) == ([], []), screens(site)
 
 

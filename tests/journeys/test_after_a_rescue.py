@@ -23,7 +23,6 @@ def rescued(directory: Path, name: str = "replicas") -> DeadNode:
     return site
 
 
-@known_fault("the check does not mention a recovery")
 def test_daily_check_mentions_an_ha_recovery_whose_data_was_overwritten(tmp_path: Path, monkeypatch) -> None:
     site = DeadNode(tmp_path, SETUPS["replicas-ha"])
     # The overwrite is the work of Proxmox VE's scheduler, so the model must let it happen.

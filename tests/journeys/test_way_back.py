@@ -59,7 +59,7 @@ def test_status_names_the_old_disks_until_they_are_salvaged(restored: DeadNode) 
     assert "guest 104 from after its backup is in local-lvm:vm-104-disk-0 on pve03" in text
     assert text.endswith(SALVAGE)
 
-    assert "/dev/pve/salvage-0-vm-104-disk-0" in show(restored, f"{SALVAGE} --yes")[1]
+    assert f"/dev/pve/salvage-{FAILED_AT}-vm-104-disk-0" in show(restored, f"{SALVAGE} --yes")[1]
 
     text = show(restored, STATUS)[1]
     assert "local-lvm:vm-104-disk-0" not in text
@@ -87,12 +87,16 @@ def test_accepted_failback_keeps_the_old_disk_and_says_where_it_is(restored: Dea
 
 
 def test_salvage_renames_the_snapshots_too_and_keeps_an_earlier_salvage(restored: DeadNode) -> None:
-    others = {"salvage-0-vm-104-disk-0", "vm-104-disk-7", "vm-110-disk-0"}
+    others = {f"salvage-{FAILED_AT}-vm-104-disk-0", "vm-104-disk-7", "vm-110-disk-0"}
     restored.model.storage_contents[HOME][LOCAL_LVM] += (*others, "snap_vm-104-disk-0_before")
 
     assert show(restored, f"{SALVAGE} --yes")[0] == ExitCode.OK
 
-    renamed = {"salvage-1-vm-104-disk-0", "salvage-1-snap_vm-104-disk-0_before", "salvage-0-vm-105-disk-0"}
+    renamed = {
+        f"salvage-{FAILED_AT + 1}-vm-104-disk-0",
+        f"salvage-{FAILED_AT + 1}-snap_vm-104-disk-0_before",
+        f"salvage-{FAILED_AT}-vm-105-disk-0",
+    }
     assert volumes_at_home(restored) == others | renamed
 
 
@@ -102,7 +106,11 @@ def test_failed_rename_reverts_the_other_renames_of_the_guest(restored: DeadNode
 
     assert show(restored, f"{SALVAGE} --yes")[0] != ExitCode.OK
 
-    assert volumes_at_home(restored) == {"vm-104-disk-0", "snap_vm-104-disk-0_before", "salvage-0-vm-105-disk-0"}
+    assert volumes_at_home(restored) == {
+        "vm-104-disk-0",
+        "snap_vm-104-disk-0_before",
+        f"salvage-{FAILED_AT}-vm-105-disk-0",
+    }
     assert restored.model.plain_volumes[HOME, "local-lvm:vm-104-disk-0"].writes == restored.written[VM]
 
 
@@ -149,7 +157,7 @@ def test_salvage_leaves_an_old_disk_that_another_guest_uses(restored: DeadNode) 
 
     assert show(restored, f"{SALVAGE} --yes")[0] == ExitCode.OK
 
-    assert volumes_at_home(restored) == {"vm-104-disk-0", "salvage-0-vm-105-disk-0"}
+    assert volumes_at_home(restored) == {"vm-104-disk-0", f"salvage-{FAILED_AT}-vm-105-disk-0"}
 
 
 def test_salvage_leaves_the_volumes_of_a_guest_that_is_migrating(restored: DeadNode) -> None:
@@ -157,7 +165,7 @@ def test_salvage_leaves_the_volumes_of_a_guest_that_is_migrating(restored: DeadN
 
     show(restored, f"{SALVAGE} --yes")
 
-    assert volumes_at_home(restored) == {"vm-104-disk-0", "salvage-0-vm-105-disk-0"}
+    assert volumes_at_home(restored) == {"vm-104-disk-0", f"salvage-{FAILED_AT}-vm-105-disk-0"}
 
 
 def test_unlisted_storage_is_not_taken_for_a_storage_without_old_disks(restored: DeadNode) -> None:

@@ -14,7 +14,6 @@ import pytest
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.codec import encode
 from pvefleet.engine.reports.runs import RunState
-from pvefleet.features.guests import rescue
 from pvefleet.features.recovery.backup.backup_on_node import keep
 from tests.commands.cluster import CHAIN
 from tests.commands.record import Change
@@ -76,7 +75,7 @@ def test_resuming_a_run_of_an_earlier_release_gives_the_same_state_as_an_uninter
     # Up to release 0.5.0, a failover has no step that records the owed starts.
     is_older = path.stem == "guest.failover" and "owed" not in json.loads(json.loads(interrupted.header)["premise"])
     if is_older:
-        monkeypatch.setattr(rescue, "owed_a_start", lambda *_: None)
+        monkeypatch.setattr("pvefleet.features.failover.procedure.guests_to_owe", lambda *_: None)
     expected_world, expected_commands = uninterrupted_result(tmp_path / "calm", interrupted.change, is_older=is_older)
     stage = cluster_with_interrupted_run(tmp_path / "killed", interrupted)
 

@@ -96,8 +96,10 @@ def test_last_lines_restore_the_guests_and_bring_them_home_beside_their_old_disk
     pool = shell(site, HOME, f"dirname {disk_path(200)}").strip()
     shell(site, HOME, "for id in 200 201; do qm stop $id && qm destroy $id || exit; done")
     for vmid in DISKS:
-        assert shell(site, HOME, f"head -c 20 {pool}/salvage-0-vm-{vmid}-disk-0").strip() == f"not backed up {vmid}"
-    assert shell(site, HOME, f"head -c 20 {pool}/salvage-0-snap_vm-200-disk-0_before").strip() == "backed up 200"
+        assert (
+            shell(site, HOME, f"head -c 20 {pool}/salvage-*[0-9]-vm-{vmid}-disk-0").strip() == f"not backed up {vmid}"
+        )
+    assert shell(site, HOME, f"head -c 20 {pool}/salvage-*[0-9]-snap_vm-200-disk-0_before").strip() == "backed up 200"
     assert len(rescue.commands) <= MAX_COMMANDS
     assert rescue.line_count <= MAX_LINES
     assert len(way_back.commands) <= 1 + MAX_COMMANDS

@@ -23,7 +23,7 @@ VM = Guest(100)
 CONTAINER = Guest(101, ("rootfs",))
 TWO_DISKS = Guest(102, ("scsi0", "scsi1"))
 THIN = Guest(103, storage="local-lvm")
-START_OWED, NODE_IS_BACK = "HLD-W-0002", "FOV-W-0040"
+START_OWED, NODE_IS_BACK, UNSALVAGED = "HLD-W-0002", "FOV-W-0040", "FOV-W-0020"
 
 
 @pytest.fixture
@@ -78,7 +78,7 @@ def test_guests_run_from_their_old_or_salvaged_disks_if_the_takeover_node_dies(s
     assert ["scsi0", "replicated", "rescued"] in site.volumes(HOME, TWO_DISKS, "old-*-")
     site.write("home", *guests)
     site.repair(TAKEOVER)
-    site.status_with(NODE_IS_BACK)
+    site.status_with(UNSALVAGED)
     site.follow_to_ok()
 
     site.write("later", *guests)
@@ -150,7 +150,7 @@ def test_no_disk_is_forgotten_if_the_target_of_a_restore_dies_after_the_home_has
     site.reach(lambda: site.problems([guest], "saved", "unsaved", on=HOME))
     site.write("later", guest)
     site.repair(target)
-    site.status_with(NODE_IS_BACK)
+    site.status_with(UNSALVAGED)
     site.follow_to_ok()
 
     assert site.problems([guest], "saved", "unsaved", "later", on=HOME) == []

@@ -4,15 +4,10 @@ from random import Random
 
 import pytest
 
-from tests.support.known_faults import known_fault
 from tests.walk.history import SHAPES, Setting, play
 from tests.walk.judge import Outcome
 
-FLAWLESS = (17, 10, 12, 7, 11, 23, 0, 41, 20, 49, 105, 22, 8, 24, 43, 46, 52, 77, 147)
-FAULTY = {
-    3: "a run waits for a dead node, and then the status and run.show advise each other",
-    61: "the status advises itself",
-}
+FLAWLESS = (17, 10, 12, 7, 11, 23, 0, 41, 20, 49, 105, 22, 8, 24, 43, 46, 52, 77, 147, 3, 61)
 _SAMPLED_SEEDS = range(10_000, 1_000_000)
 
 
@@ -20,7 +15,6 @@ def pytest_generate_tests(metafunc):
     option = metafunc.config.option
     if "seed" in metafunc.fixturenames:
         fixed = [pytest.param(seed, True, id=f"fixed-{seed}") for seed in FLAWLESS]
-        fixed += [pytest.param(seed, True, id=f"fixed-{seed}", marks=known_fault(why)) for seed, why in FAULTY.items()]
         sample = Random(option.sample_seed).sample(_SAMPLED_SEEDS, option.histories)
         sampled = [pytest.param(seed, False, id=f"sampled-{seed}") for seed in sample]
         metafunc.parametrize(("seed", "must_be_flawless"), fixed + sampled)
@@ -29,13 +23,10 @@ def pytest_generate_tests(metafunc):
 def test_an_operator_who_follows_the_last_lines_reaches_the_goal(seed, must_be_flawless):
     history = play(seed)
 
-    if history.verdict.outcome is Outcome.ERROR:
-        # This is no AssertionError, so a known fault does not hide it.
-        pytest.fail(f"{history}\n{history.screens}")
     assert history.verdict.outcome is Outcome.GOAL, f"{history}\n{history.screens}"
     if must_be_flawless:
         assert not history.verdict.flaws, f"{history}\n{history.screens}"
 
 
 def test_the_fixed_histories_have_every_shape():
-    assert {Setting.of_seed(seed).shape for seed in (*FLAWLESS, *FAULTY)} == SHAPES.keys()
+    assert {Setting.of_seed(seed).shape for seed in FLAWLESS} == SHAPES.keys()

@@ -15,6 +15,7 @@ shift 5
 [ -d /etc/pve/nodes ] || { echo "/etc/pve is not mounted, so the owner of guest $id is unknown"; exit "$REFUSED"; }
 if held "$sid"; then echo "HA still manages $sid"; exit "$REFUSED"; fi
 if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "guest $id is already on this node"; exit "$REFUSED"; fi
+rename() { case $1 in /dev/*) lvrename "$1" "$2" ;; *) zfs rename "$1" "$2" ;; esac; }
 save() {
   case $1 in
   /dev/*) exists "${1%/*}/$snapshot-${1##*/}" || lvcreate -s -n "$snapshot-${1##*/}" "$1" ;;

@@ -10,6 +10,7 @@ id=$1
 shift
 [ -d /etc/pve/nodes ] || { echo "/etc/pve is not mounted, so the owner of guest $id is unknown"; exit "$REFUSED"; }
 if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "guest $id is owned by this node"; exit "$REFUSED"; fi
+rename() { case $1 in /dev/*) lvrename "$1" "$2" ;; *) zfs rename "$1" "$2" ;; esac; }
 status=$REFUSED
 rename_all() {
   [ $# -ge 3 ] || return 0

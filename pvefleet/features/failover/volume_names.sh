@@ -1,4 +1,4 @@
-# Look up and rename a volume. The name of a logical volume is /dev/GROUP/NAME, and any other name is a ZFS dataset.
+# Check that a volume exists. The name of a logical volume is /dev/GROUP/NAME, and any other name is a ZFS dataset.
 
 exists() {
   case $1 in
@@ -9,4 +9,3 @@ exists() {
   *) zfs list -H -o name "$1" >/dev/null 2>&1 ;;
   esac
 }
-rename() { case $1 in /dev/*) lvrename "$1" "$2" ;; *) zfs rename "$1" "$2" ;; esac; }

@@ -33,7 +33,7 @@ from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.nodes.black_box import last_seen_guests
 from pvefleet.model.replicas import unsalvaged
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target, template_vmids
-from pvefleet.model.replicas.unreplicated import disable_command
+from pvefleet.model.replicas.unreplicated import disable_command, displaced_guests
 
 if TYPE_CHECKING:
     from pvefleet.engine.outcome import Outcome
@@ -97,24 +97,44 @@ def rescued_guests(cluster: Cluster) -> Mapping[int, RescuedGuest]:
         return {}
     view, recorded = cluster.replication, owed.owed_failbacks(cluster)
     recovered = dict(ha_recoveries.recovered_guests(cluster))
-    by_source = {vmid: node for vmid, node in _homes_by_job_source(view) if node in _dead_nodes(cluster)}
+    dead = _dead_nodes(cluster)
+    by_source = {vmid: node for vmid, node in _homes_by_job_source(view) if node in dead}
     homes = by_source | dict(homes_by_disks(cluster)) | recovered | dict(_homes_by_black_box(cluster, view))
     homes.update(recorded)
     if homes:
         # These guests need a restore or a recovery from a replica, and have findings of their own.
         excluded = {*owed.held_guests(cluster).or_else(()), *guests_without_disks(cluster)}
         homes = {vmid: home for vmid, home in homes.items() if vmid not in excluded}
-    found = {}
-    for vmid, home in homes.items():
-        stage = _stage_after_move(cluster, vmid, home, is_recorded=vmid in recorded)
-        job, is_home_down = unsalvaged.job_to(view, vmid, home), not cluster.is_quorate_member(home)
-        enabled_job = job.id if job and not job.disabled else ""
-        is_optional = vmid in recovered and vmid not in recorded and not view.jobs_of(vmid)
-        found[vmid] = RescuedGuest(
-            vmid, home, view.node_of(vmid), stage, vmid in recorded, enabled_job, is_optional, is_home_down
-        )
+    optional = {vmid for vmid in recovered if vmid not in recorded and not view.jobs_of(vmid)}
+    found = {
+        vmid: _moved_guest(cluster, vmid, home, is_recorded=vmid in recorded, is_optional=vmid in optional)
+        for vmid, home in homes.items()
+    }
     found |= {guest.vmid: guest for guest in _guests_on_dead_nodes(cluster, view)}
     return dict(sorted(found.items()))
+
+
+def _moved_guest(
+    cluster: Cluster, vmid: int, home: str, *, is_recorded: bool = False, is_optional: bool = False
+) -> RescuedGuest:
+    stage, view = _stage_after_move(cluster, vmid, home, is_recorded=is_recorded), cluster.replication
+    job, is_home_down = unsalvaged.job_to(view, vmid, home), not cluster.is_quorate_member(home)
+    enabled_job = job.id if job and not job.disabled else ""
+    return RescuedGuest(vmid, home, view.node_of(vmid), stage, is_recorded, enabled_job, is_optional, is_home_down)
+
+
+def guests_moved_by_hand(cluster: Cluster) -> Iterator[RescuedGuest]:
+    """Yield the guests that seem to have been moved off a dead node by hand, as the printed runbook says.
+
+    Only their jobs suggest that, so this is for a runbook whose operator has named the node, and not for a report.
+    """
+    cluster = with_advice_facts(cluster)
+    excluded = {*rescued_guests(cluster), *owed.held_guests(cluster).or_else(()), *guests_without_disks(cluster)}
+    for node in _dead_nodes(cluster):
+        for guest in displaced_guests(cluster, node):
+            is_known = guest.confirmed and cluster.is_quorate_member(guest.owner)
+            if is_known and not guest.new_job and guest.job.guest not in excluded:
+                yield _moved_guest(cluster, guest.job.guest, node)
 
 
 @cached_per_facts

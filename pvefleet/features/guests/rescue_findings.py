@@ -26,6 +26,7 @@ from pvefleet.features.guests.placement.volume_fit import recovery_from_copy
 from pvefleet.features.guests.rescue import RescuedGuest, Stage, moved_guests, start_command
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.advice.advice_facts import with_advice_facts
+from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.old_volumes import old_volumes
 from pvefleet.model.replicas.jobs import effective_target
@@ -84,10 +85,14 @@ def advice_for_jobs(cluster: Cluster) -> Mapping[str, Fix]:
     return found
 
 
+@cached_per_facts
+def _to_salvage(cluster: Cluster) -> frozenset[tuple[int, str]]:
+    return frozenset((guest.vmid, guest.home) for guest in moved_guests(cluster) if guest.stage is Stage.BACK)
+
+
 def with_way_back(cluster: Cluster, finding: Finding, *, vmid: int, node: str) -> Finding:
     """Return the finding about the guest's unreplicated data on *node*, with the salvage of all rescued guests."""
-    is_rescued = any((guest.vmid, guest.stage) == (vmid, Stage.BACK) for guest in moved_guests(cluster, node))
-    if is_rescued and [step.task for step in finding.advice] == ["guest.salvage"]:
+    if (vmid, node) in _to_salvage(cluster) and [step.task for step in finding.advice] == ["guest.salvage"]:
         return finding.with_advice(replace(step, command=salvage_command(node)) for step in finding.advice)
     return finding
 

@@ -209,7 +209,7 @@ class Conditions:
         onboot = "timeout 5 find /etc/pve/local/ -name '*.conf' -exec sed -sn '/^onboot: 1/F' {} +"
         outdated = f'echo "$files" | grep -vE {shlex.quote(f"^$|/({own})[.]conf$")}'
         # The task does not exist yet while its unit is queued.
-        is_over = f"! pgrep -f {STARTALL_WORKER} && ! systemctl list-jobs --no-legend | grep -q pve-guests"
+        is_over = f"! pgrep -f {STARTALL_WORKER} && systemctl -q is-active pve-guests"
         test = f"{is_over} || {{ files=$({onboot}) && ! {outdated}; }}"
         words = _("no waiting task on {node} can start a guest twice (to end the task there: `{command}`)")
         # Without a guest list, the test fails for every guest that waits for a start.

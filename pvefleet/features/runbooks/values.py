@@ -14,7 +14,7 @@ from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.failover.starts import DEFAULT_START, StartPolicy, is_wanted_running, known_states
 from pvefleet.features.guests.backup.backups import newest_backups
 from pvefleet.features.guests.needs import needs_from_config
-from pvefleet.features.guests.rescue import moved_guests
+from pvefleet.features.guests.rescue import guests_moved_by_hand, moved_guests
 from pvefleet.features.guests.sources.archive_configs import excluded_disks
 from pvefleet.features.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_rank
 from pvefleet.features.guests.steps import import_commands
@@ -293,7 +293,7 @@ def cluster_values(cluster: Cluster, entries: Sequence[NodeEntry]) -> dict[str, 
     for offline in (node for node in absent if node.name in nodes):
         vmids = (guest.job.guest for guest in displaced_guests(cluster, offline.name) if not guest.new_job)
         nodes[offline.name].displaced = [guests[vmid] for vmid in dict.fromkeys(vmids) if vmid in guests]
-    for moved in moved_guests(cluster):
+    for moved in (*moved_guests(cluster), *guests_moved_by_hand(cluster)):
         if moved.home in nodes and moved.vmid in guests:
             rescued = guests[moved.vmid]
             rescued.rescue_stage, rescued.failed_over = moved.stage.name.lower(), moved.by_failover

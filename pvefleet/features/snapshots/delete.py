@@ -10,17 +10,17 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import listed, named
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.storage.volumes import VOLUMES
-from pvefleet.features.snapshots.deletion import Deletion, Premise
+from pvefleet.features.snapshots.deletion import Premise, SnapshotDeletion
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DeleteSnapshots(Deletion):
+class DeleteSnapshots(SnapshotDeletion):
     """Delete the named snapshot from each guest that has it."""
 
     name = "snapshot.delete"
-    reads = Deletion.reads | {VOLUMES}
+    reads = SnapshotDeletion.reads | {VOLUMES}
 
     snapshot: str
 

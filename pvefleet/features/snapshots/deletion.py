@@ -58,7 +58,7 @@ class _Selection:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Deletion(Procedure[Premise]):
+class SnapshotDeletion(Procedure[Premise]):
     """The base of both commands, which differ only in the snapshots that they select.
 
     Attributes:
@@ -157,5 +157,5 @@ class Deletion(Procedure[Premise]):
 
 
 @cached_per_facts
-def _cached_selection(cluster: Cluster, deletion: Deletion) -> _Selection:
+def _cached_selection(cluster: Cluster, deletion: SnapshotDeletion) -> _Selection:
     return deletion._select(cluster)

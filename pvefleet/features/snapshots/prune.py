@@ -13,7 +13,7 @@ from pvefleet.features.guests.steps import guest_marks
 from pvefleet.features.snapshots import clocks, delete_checks
 from pvefleet.features.snapshots.delete_checks import Series
 from pvefleet.features.snapshots.delete_steps import GuestDeletions
-from pvefleet.features.snapshots.deletion import Deletion, Premise
+from pvefleet.features.snapshots.deletion import Premise, SnapshotDeletion
 from pvefleet.features.snapshots.retention import Keep
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
@@ -21,7 +21,7 @@ from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unme
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PruneSnapshots(Deletion):
+class PruneSnapshots(SnapshotDeletion):
     """Delete the snapshots of a series that no rule keeps.
 
     Attributes:
@@ -69,7 +69,7 @@ class PruneSnapshots(Deletion):
         return premise
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        yield from Deletion.findings(self, cluster)
+        yield from SnapshotDeletion.findings(self, cluster)
         yield from clocks.unread_clock_findings(cluster)
         yield from clocks.future_date_findings(cluster, self._selection(cluster).selection.guests, self.now)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
+from importlib import import_module
 from typing import TYPE_CHECKING
 
 from pvefleet.cli.fleet import Fleet
@@ -21,7 +22,9 @@ def cluster_status(fleet: Fleet) -> StatusReport:
     """Return the report of ``cluster.status``."""
     wait_for_facts = start_in_background(partial(replace(fleet, record=None).facts, *STATUS_SECTIONS))
 
-    # Imported here, so that the import overlaps with the poll.
+    # Imported here, so that the imports overlap with the poll. The poll's thread needs the model too. If the threads
+    # entered its modules from different ends, one of them would get a module that is only partly initialized.
+    import_module("pvefleet.model.cluster")
     from pvefleet.features.status.follow_up_command import complete_status
 
     standbys: tuple[Cluster, ...] = ()

@@ -14,14 +14,16 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from pvefleet.core.formatting import span
 from pvefleet.model.copies.copy import NO_REPLICA, Copy, CopyKind, best_copy
-from pvefleet.model.guests.owed import Departure
 from pvefleet.model.maybe import Maybe
 from pvefleet.model.replicas.target_only import Pool
 from pvefleet.model.replicas.volumes import latest_common_snapshot, replication_time_of
+
+if TYPE_CHECKING:
+    from pvefleet.model.guests.owed import Departure
 
 _SET_ASIDE = re.compile(r"(?P<parent>.*)/(?P<prefix>salvage-(?P<time>[0-9]+)|old-[0-9.]+)-(?P<name>[^/]+)")
 MAX_COUNTER = 1000

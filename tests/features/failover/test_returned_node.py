@@ -185,7 +185,7 @@ def test_the_operator_can_give_up_the_data_for_an_ha_setting(start: Start) -> No
 
     operator.stage.advance_time(300)
     assert operator.stage.world.running_on == {100: "pve02"}, "\n".join(operator.transcript)
-    assert not any(key.startswith(("FOV", "JOB")) for key in status_findings(operator))
+    assert [key[:10] for key in status_findings(operator) if key.startswith(("FOV", "JOB"))] == ["FOV-I-0042"]
 
 
 def test_an_ha_setting_that_moves_no_guest_is_allowed_and_reads_no_volumes(start: Start) -> None:

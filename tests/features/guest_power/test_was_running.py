@@ -327,5 +327,5 @@ def test_failover_with_unless_stopped_starts_the_guests_that_are_not_known_to_ha
     plan = planning.plan(procedure, replace(facts, nodes=(holder, *facts.nodes[1:])), ())
 
     assert {guest.vmid for guest in plan.premise.going if guest.start} == started
-    assert set(plan.premise.owed) - set(plan.premise.staying) == started
+    assert set(plan.premise.owed) == {*started, 102}, "guest 102 is not selected, and stays behind"
     assert any(line.endswith(note) for line in plan.report.impact)

@@ -30,7 +30,7 @@ def failed_home(directory: Path, *, bmc: bool = False) -> Iterator[Site]:
 
 def follow_to_the_repair(site: Site) -> str:
     """Follow the status into the runbook, which the operator leaves at the repair. Return the resume command."""
-    assert site.turn() == "stop"
+    assert site.turn() == "manual"
     assert f"paused: Repair {HOME}" in site.screen_text, screens(site)
     assert (has_failback(site), disabled_jobs(site)) == (False, ["100-0"])
     return re.findall(r"\S+ run\.resume \S+", site.last)[0]

@@ -9,6 +9,7 @@ from tests.core.findings.cases.case import Fault
 from tests.core.findings.change_cases.case import command_case, kill, policy, set_on
 from tests.support.drain_stage import make_drain_world
 from tests.support.failover_world import SECONDS_SINCE_FAILURE, make_failover_world
+from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.replication import DAY
 from tests.support.in_memory.world import World
 
@@ -29,6 +30,11 @@ def lost_guest(config: str = "", *, nodes: int = 3, **replica_ages: int) -> Call
 
 def replica(**fields: int) -> Fault:
     return lambda world: world.pools.volume("pve03", DISK, **fields)
+
+
+def recent_backup(world: World) -> None:
+    world.backup_clock = int(NOW)
+    world.backup(100, node="pve01")
 
 
 def without_crm(world: World) -> None:
@@ -68,7 +74,7 @@ def add_local_vm(world: World) -> None:
 CASES = (
     command_case("FOV-E-0003", FAILOVER, lost_guest(), kill("pve01")),
     command_case("FOV-W-0010", FAILOVER, lost_guest(pve03=9 * DAY), policy(rpo_seconds=DAY)),
-    command_case("FOV-W-0033", FAILOVER, lost_guest(pve03=9 * DAY), lambda world: world.backup(100)),
+    command_case("FOV-W-0033", FAILOVER, lost_guest(pve03=9 * DAY), recent_backup),
     command_case("FOV-W-0011", FAILOVER, lost_guest(), replica(written=2**20)),
     command_case("FOV-W-0012", FAILOVER, lost_guest("onboot: 1\nmemory: 99999\n")),
     command_case("FOV-W-0013", FAILOVER, lost_guest("onboot: 1\nhostpci0: 0000:01:00.0\n")),

@@ -22,6 +22,7 @@ from pvefleet.features.changes.sources.section import CHANGES
 from pvefleet.features.changes.suspects import suspects
 from pvefleet.features.diagnosis.changes.report import SECTIONS
 from pvefleet.features.status.changes_command import cluster_changes
+from pvefleet.model.names import NodeNames
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World
@@ -180,7 +181,7 @@ def test_what_proxmox_sets_up_on_the_founding_node_is_no_suspect():
     states = {node.name: node[CHANGES].value for node in world.facts(CHANGES).nodes}
     failure = Failure(ObjectKind.SERVICE, "corosync", ("pve01",), (f"cannot read {AUTHKEY}",))
 
-    assert suspects(states, failure, ("pve02", "pve03")) == []
+    assert suspects(states, failure, ("pve02", "pve03"), NodeNames({}, {})) == []
 
 
 def test_the_subscriptions_of_two_nodes_are_no_difference():
