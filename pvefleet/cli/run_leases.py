@@ -196,12 +196,11 @@ def postponed_reverts(
     steps = steps_of(abort_lanes(runs.lanes_of(run.header, procedure), run.entries))
     titles = [step.title for step in steps]
     acting = lease_storage.acting_nodes(steps)
-    if not titles or down:
+    # A shutdown of the whole cluster has no node that waits for a repair.
+    is_shutdown = set(run.header.nodes) <= set(procedure.special_hosts.switched_off)
+    if not titles or down or (not is_shutdown and acting.intersection(unreachable_holders(context, known, run))):
         return titles
     cluster = context.observe(frozenset({RUN_STORAGE}))
-    # A shutdown of the whole cluster has no node that waits for a repair.
-    if cluster.quorate_nodes and acting.intersection(unreachable_holders(context, known, run)):
-        return titles
     unwritable = lease_storage.blocking_findings(cluster, acting)
     return titles if unwritable or find_split_brain(cluster) else []
 

@@ -109,7 +109,7 @@ def test_plan_is_shown_before_the_last_line_names_its_confirmation_text(dead_nod
 def test_stopped_failover_asks_again_whether_the_node_is_off_if_it_is_resumed_days_later(
     dead_node: MemoryBackend,
 ) -> None:
-    hook = dead_node.stage.ignore()
+    hook = dead_node.stage.ignore("^pvesr ")
     dead_node.screen("pvefleet guest.failover pve02 --off pve02=unplugged --confirm 'pve02 is off, accept data loss'")
     hook.remove()
     run = dead_node.pvefleet(["run.show"]).document["id"]
@@ -118,6 +118,6 @@ def test_stopped_failover_asks_again_whether_the_node_is_off_if_it_is_resumed_da
     exit_code, refused = dead_node.screen(f"pvefleet run.resume {run} --yes")
 
     assert exit_code == ExitCode.REFUSED
-    assert refused[-3].endswith("the run assumes that these unreachable nodes are still off: pve02")
+    assert refused[-3].endswith("the run assumes that these unreachable nodes are still off: pve02"), "\n".join(refused)
     assert refused[-1].strip() == f"fab run.resume {run} --confirm 'pve02 is off' --yes"
     assert dead_node.screen(refused[-1])[0] == ExitCode.OK

@@ -195,7 +195,7 @@ def test_a_resume_without_the_dead_node_stops_again_and_continues_after_its_retu
         assert len(site.stage.commands("node-maintenance enable")) == 1
         site.come_back("pve03")
         site.turn()
-        assert "done: reboot pve03" in text(site), screens(site)
+        assert any("done: reboot pve03" in line for line in site.log), screens(site)
         assert site.turn() == "ok", screens(site)
 
 

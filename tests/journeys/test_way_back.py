@@ -20,6 +20,8 @@ from tests.support.in_memory.state.storages import LOCAL_LVM
 pytestmark = pytest.mark.slow
 
 HOME = "pve03"
+FAILED_AT = 1795000090
+"""The time of the failure, which the salvaged names have."""
 SALVAGE, FAILBACK = f"pvefleet guest.salvage {HOME}", f"pvefleet guest.failback {HOME}"
 
 

@@ -124,13 +124,13 @@ def _moved_guest(
 
 
 def guests_moved_by_hand(cluster: Cluster) -> Iterator[RescuedGuest]:
-    """Yield the guests that seem to have been moved off a dead node by hand, as the printed runbook says.
+    """Yield the guests that seem to have been moved off a failed node by hand, as the printed runbook says.
 
     Only their jobs suggest that, so this is for a runbook whose operator has named the node, and not for a report.
     """
     cluster = with_advice_facts(cluster)
     excluded = {*rescued_guests(cluster), *owed.held_guests(cluster).or_else(()), *guests_without_disks(cluster)}
-    for node in _dead_nodes(cluster):
+    for node in (node.name for node in cluster.nodes if not cluster.is_quorate_member(node.name)):
         for guest in displaced_guests(cluster, node):
             is_known = guest.confirmed and cluster.is_quorate_member(guest.owner)
             if is_known and not guest.new_job and guest.job.guest not in excluded:

@@ -10,6 +10,7 @@ from tests.core.findings.change_cases.case import command_case, kill, policy, se
 from tests.support.drain_stage import make_drain_world
 from tests.support.failover_world import SECONDS_SINCE_FAILURE, make_failover_world
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.backups import BackupStorage
 from tests.support.in_memory.state.replication import DAY
 from tests.support.in_memory.world import World
 
@@ -33,8 +34,8 @@ def replica(**fields: int) -> Fault:
 
 
 def recent_backup(world: World) -> None:
-    world.backup_clock = int(NOW)
-    world.backup(100, node="pve01")
+    world.backup_storages["pbs"], world.backup_clock = BackupStorage(), int(NOW)
+    world.backup(100)
 
 
 def without_crm(world: World) -> None:
