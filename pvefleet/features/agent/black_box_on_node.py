@@ -62,14 +62,19 @@ def _inherit(stored: Path, line: str) -> str:
         # Release 0.2.0 stores no boot ID.
         same_boot = old["boot_id"] == new["boot_id"] if old.get("boot_id") else old["at"] >= new["at"] - new["uptime"]
         awaited = {guest["vmid"]: guest["awaited_since"] for guest in old["guests"] if guest.get("awaited_since")}
+        # A guest that arrived after the last record of the earlier boot may have been running until that boot ended.
+        known = {guest["vmid"] for guest in old["guests"]}
+        unseen = {guest["vmid"] for guest in old["guests"] if guest["state"] == "unknown"}
         if same_boot:
             new["before_boot"] = old.get("before_boot")
         else:
             awaited |= {guest["vmid"]: old["at"] for guest in old["guests"] if guest["state"] == "running"}
+            unseen |= {guest["vmid"] for guest in new["guests"]} - known
             new["before_boot"] = {"at": old["at"], "guests": sorted(awaited.items())}
         for guest in new["guests"]:
             if guest["state"] != "running" and new["uptime"] < _RECOVERY_SECONDS:
                 guest["awaited_since"] = awaited.get(guest["vmid"], 0)
+                guest["state"] = "unknown" if guest["vmid"] in unseen else guest["state"]
     except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
         return line
     return json.dumps(new) + "\n"

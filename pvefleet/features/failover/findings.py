@@ -129,9 +129,9 @@ def failover_findings(cluster: Cluster, options: FailoverOptions) -> Iterator[Fi
     yield from doubt_findings({**decision.doubts, **behind_ha.doubts})
     for guest in (*decision.staying, *behind_ha.staying):
         for risk in guest.risks:
-            yield kind_by_code(risk.code).finding(
-                str(guest.vmid), f"cannot fail over guest {guest.vmid}: {risk.why}", lost=name
-            )
+            kind, message = kind_by_code(risk.code), f"cannot fail over guest {guest.vmid}: {risk.why}"
+            fix = (BACKUP_IS_NEWER.fix[0], kind.fix[-1]) if guest.has_no_replica else ()
+            yield kind.finding(str(guest.vmid), message, fix=fix, lost=name)
     yield from host_tuning_findings(cluster, {guest.vmid: guest.target for guest in decision.going})
     yield from _isolation_findings(cluster, options, decision)
     yield from _replica_age_findings(decision, name)

@@ -34,7 +34,9 @@ def restore_advice(cluster: Cluster, options: FailoverOptions, vmids: Sequence[i
     points, lost = restore_points(cluster, BACKUPS), options.lost
     newest = {vmid: points.by_vmid[vmid][0].taken for vmid in vmids if vmid in points.by_vmid}
     missing = [vmid for vmid in vmids if vmid not in newest]
-    gap = next((gap for gap in points.gaps if gap.node != lost), None)
+    # Listing again does not help with the storages of a node that is down.
+    down = {node.name for node in cluster.nodes if not (node.responded or cluster.membership.seen_by(node.name))}
+    gap = next((gap for gap in points.gaps if gap.node not in {lost, *down}), None)
     if missing and gap:
         text = f"no replica of {format_vmids(missing)}, and the backups are unknown: {gap.reason}. List them again"
         yield pvefleet_step(text, TaskCall("guest.backups", selector_for(missing)))

@@ -131,7 +131,9 @@ def _place(
     )
     unaccepted = tuple(risk for risk in risks if f"{risk.code}:{guest.vmid}" not in terms.accepted)
     if unaccepted:
-        why, needs_restore = unaccepted[0].why, unaccepted[0].code == BACKUP_IS_NEWER
+        why, code = unaccepted[0].why, unaccepted[0].code
+        is_doubtful = code == REPLICA_OF_UNKNOWN_GUEST and best.copy.has_own_writes
+        needs_restore = code == BACKUP_IS_NEWER or (is_doubtful and best_copy(terms.backups(guest.vmid)) is not None)
         return NotMoved(guest.vmid, guest.type, guest.name, why, tuple(rejected), unaccepted, needs_restore)
     start = should_start and not best.fit.obstacles
     is_in_place = best.copy.kind is not CopyKind.SALVAGED

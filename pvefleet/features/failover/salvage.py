@@ -184,12 +184,12 @@ class Salvage(Procedure[Premise]):
             yield suggest(_command(self.node, self.guests))
 
     def _after_salvage(self, cluster: Cluster | None, salvaged: Collection[int] = ()) -> NextStep:
-        """Suggest the next command of the rescue, or else a job that can replicate a *salvaged* guest again."""
+        """Suggest the next command of the rescue, or else the jobs that replicate the *salvaged* guests again."""
         command = rescue.next_command(rescue.moved_guests(cluster, self.node)) if cluster else None
         if command and command != _command(self.node, self.guests):
             return suggest(command)
         if cluster and not command and (jobs := _disabled_jobs_to(cluster, self.node, salvaged)):
-            return suggest(TaskCall("replication.enable", jobs[0]))
+            return suggest(TaskCall("replication.enable", ",".join(jobs)))
         if cluster and salvaged and not any(map(cluster.replication.jobs_of, salvaged)):
             return suggest(TaskCall("cluster.status"))
         return suggest(TaskCall("replication.status", *_guests_option(self.guests)))

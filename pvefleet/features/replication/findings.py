@@ -89,7 +89,9 @@ _FIRST_RUN_IN_PROGRESS = (
     pvefleet_step("Wait for the run that is in progress", TaskCall("cluster.status --watch 10")),
     replace(_RUN_IN_PROGRESS[-1], text="show its log", condition="If it takes long"),
 )
+_BOOT_SECONDS = 60
 _RUN_AGAIN = pvefleet_step("Then run the job", TaskCall("replication.run {subject}"))
+_RUN_NOW = replace(_RUN_AGAIN, text="Run the job again")
 _RUN_WITH_CHECK = replace(_RUN_AGAIN, text="Run the job; its plan first checks the volumes on the target")
 _RETRY = replace(_RUN_AGAIN, text="run the job again", condition="If the logged error was temporary")
 _KEEP_DISABLED = (
@@ -258,6 +260,16 @@ def _is_isolated(view: ReplicationView, node: str) -> bool:
     return any(owner.quorate and node not in (owner.members or ()) for owner in view.owners.values())
 
 
+def _has_target_booted_since(cluster: Cluster, view: ReplicationView, row: JobRow) -> bool:
+    owner, machine = view.owners.get(row.source or ""), cluster.machines.get(row.target)
+    state = owner.states.get((row.guest, row.target)) if owner and owner.states else None
+    return (
+        state is not None
+        and machine is not None
+        and 0 < state.last_try < machine.clock - machine.uptime + _BOOT_SECONDS
+    )
+
+
 def _failure_findings(cluster: Cluster, view: ReplicationView, rows: Sequence[JobRow]) -> Iterator[Finding]:
     waiting: dict[str, list[JobRow]] = defaultdict(list)
     for row in rows:
@@ -278,6 +290,12 @@ def _failure_findings(cluster: Cluster, view: ReplicationView, rows: Sequence[Jo
         elif cause := _cause(cluster, row):
             evidence.insert(0, cause.as_cause_of(row.reason or ""))
             fix = (*cause.fix, _RUN_AGAIN)
+        elif _has_target_booted_since(cluster, view, row):
+            fix = (
+                remark(f"{row.target} has booted since that attempt"),
+                _RUN_NOW,
+                replace(read_log, condition="If it fails again"),
+            )
         elif "No common base snapshot" in (row.reason or ""):
             # The blocking volume may have been renamed since.
             fix = (_RUN_WITH_CHECK, read_log, *alternatives)

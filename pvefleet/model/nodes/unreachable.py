@@ -35,7 +35,7 @@ from pvefleet.model.ha.state import build_ha_model
 from pvefleet.model.membership import Membership
 from pvefleet.model.network.isolation import isolated_observers, with_reconnection_as_fix
 from pvefleet.model.replicas.jobs import template_vmids
-from pvefleet.model.replicas.unreplicated import begins_with_protection, protection_fix
+from pvefleet.model.replicas.unreplicated import begins_with_protection, is_recovery_under_way, protection_fix
 
 _BY_REASON = {
     UnreachableReason.HOST_KEY_CHANGED: (HOST_KEY_CHANGED, "the SSH host key of {name} differs from the trusted key"),
@@ -60,8 +60,6 @@ _FAIL_OVER_WITHOUT_HA = replace(FAIL_OVER, text="fail over those of its guests t
 _LEAVE_TO_HA = remark("All its guests are HA resources, so do not start them manually")
 _WAIT_FOR_HA = pvefleet_step("Wait until HA has recovered them", TaskCall("cluster.status --watch 10"))
 _CHECK_HA = pvefleet_step("Check their recovery", TaskCall("ha.status"))
-_HA_RECOVERY_SECONDS = 300
-"""HA needs two minutes to fence a node, and up to three if the node was the CRM master."""
 _START_SSHD = (
     remark("Nothing listens on the SSH port, or a firewall rejects the connection"),
     native_step(
@@ -225,16 +223,9 @@ def _empty_node_fix(protection: Fix, *, must_stay_off: bool) -> Fix:
 
 def _ha_recovery_fix(facts: ClusterFacts, node: str) -> Fix:
     """Return the fix for a node whose guests are all recovered by HA."""
-    if _is_recovery_under_way(facts, node):
+    if is_recovery_under_way(build_ha_model(facts), node):
         return _LEAVE_TO_HA, _WAIT_FOR_HA, _CHECK_HA
     return _LEAVE_TO_HA, _CHECK_HA
-
-
-def _is_recovery_under_way(facts: ClusterFacts, node: str) -> bool:
-    """Check that HA is armed, and that *node* has failed too recently for HA to have recovered its guests."""
-    ha = build_ha_model(facts)
-    age = next((lrm.age for lrm in ha.lrms if lrm.name == node), None)
-    return bool(ha.manager and not ha.manager.disarm) and age is not None and age <= _HA_RECOVERY_SECONDS
 
 
 def vmids_recovered_by_ha(facts: ClusterFacts) -> set[int] | None:

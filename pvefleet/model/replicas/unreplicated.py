@@ -24,7 +24,7 @@ from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.guests.ownership import owners_in, reported_guests
 from pvefleet.model.ha.possible_moves import HaMove, MoveCause, moves_when_armed
-from pvefleet.model.ha.state import HaModel, build_ha_model
+from pvefleet.model.ha.state import HaModel, build_ha_model, is_wanted_by_ha
 from pvefleet.model.membership import in_no_cluster, membership
 from pvefleet.model.names import node_names
 from pvefleet.model.nodes.black_box import last_seen_guests
@@ -38,6 +38,8 @@ _CHECK_FAILBACK = pvefleet_step(
     TaskCall("cluster.status"),
     condition="Before you power {subject} on",
 )
+_HA_RECOVERY_SECONDS = 300
+"""HA needs two minutes to fence a node, and up to three if the node was the CRM master."""
 _WAIT_FOR_RUN = pvefleet_step("The last run fails within about two minutes", TaskCall("cluster.status --watch 10"))
 
 
@@ -170,12 +172,30 @@ def rejoin_protection_fix(facts: ClusterFacts, node: str) -> Fix:
     facts = with_advice_facts(facts)
     guests = [guest for guest in endangered_by_rejoin(facts).get(node, ()) if guest.confirmed]
     if not guests:
-        return ()
+        return _wait_for_recovery(facts, node)
     keep_out = manual_step(f"Keep {node} out of the cluster until its unreplicated data is protected")
     if _is_ha_known(facts) and (step := _step_without_runbook(guests)):
         return keep_out, step
     runbook = TaskCall("runbook.run lost-node --set", f"node={node}")
     return keep_out, pvefleet_step("Suspend replication and HA failback with the runbook", runbook)
+
+
+def _wait_for_recovery(facts: ClusterFacts, node: str) -> Fix:
+    """Return the steps for an isolated node whose replicated guests HA is about to recover."""
+    ha, (jobs, owners) = build_ha_model(facts), _jobs_and_owners(facts)
+    if node not in endangered_by_rejoin(facts) or not is_recovery_under_way(ha, node):
+        return ()
+    managed = {resource.vmid for resource in ha.resources.or_else({}).values() if is_wanted_by_ha(resource)}
+    if not any(job.guest in managed and owners.get(job.guest) == node for job in jobs):
+        return ()
+    text = f"Keep {node} out of the cluster: HA is recovering its guests, and its return would overwrite their data"
+    return remark(text), pvefleet_step("Wait for the recovery", TaskCall("cluster.status --watch 10"))
+
+
+def is_recovery_under_way(ha: HaModel, node: str) -> bool:
+    """Check that HA is armed, and that *node* has failed too recently for HA to have recovered its guests."""
+    age = next((lrm.age for lrm in ha.lrms if lrm.name == node), None)
+    return bool(ha.manager and not ha.manager.disarm) and age is not None and age <= _HA_RECOVERY_SECONDS
 
 
 def rejoin_refusals(facts: ClusterFacts, node: str) -> Iterator[Finding]:
