@@ -13,7 +13,9 @@ from tests.journeys.operator import _manual_request
 
 MAX_WAIT_SECONDS = 300.0
 _MANUAL_ACTION = re.compile(
-    r"\bmanual steps?\b|\b(repair|reconnect)\b|\b(power|switch|turn) (\w+ )?(on|off)\b|\bbring .* back\b", re.IGNORECASE
+    r"\bmanual steps?\b|\b(repair|reconnect|unplug)\b|\b(power|switch|turn) (\w+ )?(on|off)\b|\bbring .* back\b"
+    r"|\bopen its console\b",
+    re.IGNORECASE,
 )
 _TURN_FLAWS = {"loop": "looped", "crash": "crashed", "stop": "stopped"}
 

@@ -69,7 +69,8 @@ class Ledger:
 
     def note_screen(self, lines):
         """End a command. Its consent covers no later write, and its screen may have reported a loss."""
-        self.is_attended = True
+        # No command is in time for a replication that was already running before the first screen.
+        self.is_attended = self.is_attended or not any(self.world.processes.values())
         self._accepted_until = {vmid: min(until, self.stage.now) for vmid, until in self._accepted_until.items()}
         for block in re.split(r"\n(?=\S)|fix: ", "\n".join(lines)):
             if _REPORTS_LOSS.search(block) and not _HYPOTHETICAL.search(block):

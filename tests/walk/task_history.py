@@ -15,9 +15,9 @@ def logging_tasks():
     """Let each start, shutdown and migration of a guest leave its task, and also each clean shutdown of a node."""
     start, migrate, shut_down, shut_down_node = native.start, native.migrate, native.shut_down, power.shut_down
 
-    def log(stage, node, vmid, verb):
+    def log(stage, node, vmid, verb, status="OK"):
         kind = f"vz{verb}" if native.is_container(stage.world, vmid) else f"qm{verb}".replace("qmm", "qm")
-        stage.world.finished_task(node, kind, vmid, at=stage.now)
+        stage.world.finished_task(node, kind, vmid, at=stage.now, status=status)
 
     def logged_start(stage, node, vmid, **options):
         world = stage.world
@@ -30,7 +30,11 @@ def logging_tasks():
         log(stage, node, vmid, "start")
 
     def logged_migrate(stage, source, vmid, target, **options):
-        result = yield from migrate(stage, source, vmid, target, **options)
+        try:
+            result = yield from migrate(stage, source, vmid, target, **options)
+        except CommandError:
+            log(stage, source, vmid, "migrate", "migration aborted")
+            raise
         log(stage, source, vmid, "migrate")
         if target in stage.world.nodes_running(vmid):
             log(stage, target, vmid, "start")

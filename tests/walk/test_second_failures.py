@@ -211,3 +211,40 @@ def test_guest_backups_lists_every_copy(tmp_path):
         assert copies() == {*others, ("former-owner", "pve03", True, True)}
         assert site.type("pvefleet guest.salvage pve03") == 0
         assert copies() == {*others, ("salvaged", "pve03", True, True)}
+
+
+@pytest.mark.parametrize("first", [Guest(100, "replica"), Guest(100, "nothing")], ids=lambda guest: guest.kind)
+def test_the_guests_of_a_second_dead_node_do_not_wait_for_the_repair_of_the_first(tmp_path, first):
+    with cluster(tmp_path, first, ["pve03"] if first.kind == "replica" else [], on="pve01") as site:
+        site.add(Guest(101, "shared"), "pve02")
+        site.cut("pve01")
+        site.die("pve02")
+        assert site.turn() == "manual"
+        assert site.model.nodes_running(101) == ["pve03"]
+
+
+def test_an_isolated_node_is_made_safe_to_reconnect_without_unplugging_it(tmp_path):
+    site = Site(tmp_path)
+    with site.running():
+        site.add(Guest(100, "replica", is_ha=True), "pve01", ["pve02"], prefers_home=True)
+        site.wait(100.0)
+        site.isolate("pve01", 400.0, is_reachable=True)
+        site.turn()
+        assert not any("runbook.run" in line for line in site.log if line.startswith("$"))
+        site.come_back("pve01")
+        assert (site.faults, site.ledger.unreported) == ([], {})
+
+
+def test_a_container_that_a_failed_failback_has_stopped_is_owed_its_start(tmp_path):
+    with cluster(tmp_path, Guest(100, "shared", is_ct=True)) as site:
+        site.die("pve03")
+        assert site.type(failover("pve03")) == 0
+        site.come_back("pve03")
+        owner = site.model.owner(100)
+        site.model.statuses(100)[100] = "stopped"
+        site.type(STATUS)
+        assert "should be running" not in text(site)
+
+        site.model.finished_task(owner, "vzmigrate", 100, at=site.stage.now, status="migration aborted")
+        site.type(STATUS)
+        assert f"guest 100 on {owner} should be running" in text(site)

@@ -59,7 +59,7 @@ class Relocated:
     name: str
     target: str
     moment: int | None
-    lost: int | None
+    lost: int | None = field(compare=False)
     disks: tuple[str, ...]
     snapshot: str
     back: tuple[str, ...]

@@ -20,6 +20,7 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.listing import spare_copies
 from pvefleet.model.copies.restore_points import restore_points
 from pvefleet.model.guests import owed
+from pvefleet.model.replicas.unreplicated import is_down
 
 READS = REPLICA_READS | owed.READS | {BACKUPS, BLACK_BOX, HA, LOCAL_VOLUMES}
 """A listing can take minutes, so it is read only after the other guests have started, or if none can be moved."""
@@ -35,7 +36,7 @@ def restore_advice(cluster: Cluster, options: FailoverOptions, vmids: Sequence[i
     newest = {vmid: points.by_vmid[vmid][0].taken for vmid in vmids if vmid in points.by_vmid}
     missing = [vmid for vmid in vmids if vmid not in newest]
     # Listing again does not help with the storages of a node that is down.
-    down = {node.name for node in cluster.nodes if not (node.responded or cluster.membership.seen_by(node.name))}
+    down = {node.name for node in cluster.nodes if is_down(cluster, node.name)}
     gap = next((gap for gap in points.gaps if gap.node not in {lost, *down}), None)
     if missing and gap:
         text = f"no replica of {format_vmids(missing)}, and the backups are unknown: {gap.reason}. List them again"

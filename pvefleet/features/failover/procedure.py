@@ -67,6 +67,7 @@ from pvefleet.model.guests import owed
 from pvefleet.model.nodes.black_box import last_seen_findings
 from pvefleet.model.quorum import departure
 from pvefleet.model.replicas.jobs import cluster_time
+from pvefleet.model.replicas.unreplicated import is_down
 from pvefleet.model.runs.storage import prefer_writable
 
 _NOT_RECORDED = "not recorded for the failback: the record of owed starts could not be read"
@@ -221,7 +222,7 @@ class Failover(Procedure[Premise]):
         """Record the guests that should be running if none can be moved, because no run will."""
         lost, members = self.wish.lost, [member.name for member in cluster.quorate_nodes]
         since = departure.left_membership_at(cluster, lost)
-        if not members or since is None or cluster.responding_node(lost) or cluster.membership.seen_by(lost):
+        if not members or since is None or not is_down(cluster, lost):
             return None
         vmids = None if self._decide(cluster).going else guests_to_owe(cluster, lost, frozenset())
         failure = NodeFailure(cluster.names.in_cluster(lost), since, self.name, f"{since}", vmids or ())

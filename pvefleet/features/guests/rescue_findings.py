@@ -78,7 +78,7 @@ def _way_back(guests: Sequence[RescuedGuest]) -> Fix:
 def advice_for_jobs(cluster: Cluster) -> Mapping[str, Fix]:
     """Return the way back for each job that replicates a rescued guest to its returned node, by job ID."""
     view, found = cluster.replication, {}
-    for finding in failback_findings(cluster):
+    for finding in (found for found in failback_findings(cluster) if found.code != RECOVERED_DATA_OVERWRITTEN):
         for job in (job for vmid in finding.affected for job in view.jobs_of(int(vmid))):
             if effective_target(view, job) == finding.subject:
                 found[job.id] = tuple(step for step in finding.advice if not step.condition)

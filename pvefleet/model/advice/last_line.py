@@ -27,6 +27,7 @@ _SYMPTOMS = frozenset(
 _MAX_HOSTS = 32
 """The maximum number of names in a command, which is the size of the largest cluster."""
 _CRITICAL_HA_PREFIX = "HAV-E-"
+_RESCUE_TASKS = frozenset({"guest.failover", "guest.restore", "guest.salvage", "guest.start", "guest.unlock"})
 _IMMINENT_LOSSES = frozenset({guests.IMPORT_PENDING, jobs.REPLICATION_OVERWRITES_DATA})
 """Proxmox VE destroys this data by itself, at any moment."""
 _ALREADY_DIVERGING = frozenset({quorum.SPLIT_BRAIN, guests.RUNS_ON_SEVERAL_NODES})
@@ -115,7 +116,7 @@ def _by_urgency(findings: Sequence[Finding]) -> list[Finding]:
     A fix that protects data comes first, because any other fix may be refused or may take long.
     A symptom gives way to a finding with a cause that has the same severity or the same subject.
     A dead node that is left to HA gives way to a critical HA finding, which says why its guests are still down.
-    A dead node that only awaits its repair gives way to a salvage on another node, and to an HA resource in error.
+    A dead node that only awaits its repair gives way to the rescue of other guests, and to an HA resource in error.
     """
     problems = [finding for finding in findings if finding.severity is not Severity.INFO]
     is_ha_stuck = any(finding.code.startswith(_CRITICAL_HA_PREFIX) for finding in problems)
@@ -125,7 +126,7 @@ def _by_urgency(findings: Sequence[Finding]) -> list[Finding]:
     # A held guest may wait for a decision, which must not keep another guest off.
     has_start = any(finding.code == held_guests.START_OWED for finding in problems)
     of_holds = {finding.advice for finding in problems if has_start and finding.code == held_guests.GUESTS_HELD}
-    can_act = any(_first_task(found) == "guest.salvage" or found.code == ha.HA_GUEST_IN_ERROR for found in problems)
+    can_act = any(_first_task(found) in _RESCUE_TASKS or found.code == ha.HA_GUEST_IN_ERROR for found in problems)
     is_diverging = any(finding.code in _ALREADY_DIVERGING for finding in problems)
 
     def position(finding: Finding) -> int:

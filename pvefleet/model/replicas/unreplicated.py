@@ -120,7 +120,7 @@ def _ha_moves(facts: ClusterFacts) -> frozenset[HaMove]:
 @cached_per_facts
 def endangered_by_power_on(facts: ClusterFacts) -> Mapping[str, tuple[DisplacedGuest, ...]]:
     """Map each offline node to the guests whose unreplicated data its return would, or might, overwrite."""
-    return {node.name: _endangered_guests(facts, node.name) for node in facts.nodes if _is_down(facts, node.name)}
+    return {node.name: _endangered_guests(facts, node.name) for node in facts.nodes if is_down(facts, node.name)}
 
 
 @cached_per_facts
@@ -142,10 +142,11 @@ def endangered_by_rejoin(facts: ClusterFacts) -> Mapping[str, tuple[DisplacedGue
 def _endangered_guests(facts: ClusterFacts, node: str) -> tuple[DisplacedGuest, ...]:
     guests = (guest for guest in displaced_guests(facts, node) if guest.at_risk and not guest.new_job)
     # An owner that is down itself replicates nothing, and nothing can show what its jobs have done.
-    return tuple(guest for guest in guests if guest.confirmed or not _is_down(facts, guest.owner))
+    return tuple(guest for guest in guests if guest.confirmed or not is_down(facts, guest.owner))
 
 
-def _is_down(facts: ClusterFacts, node: str) -> bool:
+def is_down(facts: ClusterFacts, node: str) -> bool:
+    """Check that *node* neither responds nor is in the membership of another node."""
     return not (facts.responding_node(node) or membership(facts).seen_by(node))
 
 
@@ -176,6 +177,9 @@ def rejoin_protection_fix(facts: ClusterFacts, node: str) -> Fix:
     keep_out = manual_step(f"Keep {node} out of the cluster until its unreplicated data is protected")
     if _is_ha_known(facts) and (step := _step_without_runbook(guests)):
         return keep_out, step
+    if _is_ha_known(facts) and not any(guest.rebalances for guest in guests):
+        # The runbook would first wait until somebody has unplugged the node.
+        return keep_out, *_disable_steps(guests), *_failback_steps(facts, guests)
     runbook = TaskCall("runbook.run lost-node --set", f"node={node}")
     return keep_out, pvefleet_step("Suspend replication and HA failback with the runbook", runbook)
 

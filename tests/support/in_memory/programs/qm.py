@@ -9,6 +9,9 @@ from tests.support.in_memory.call import Call, Work
 from tests.support.in_memory.programs import guests, ha, restore, snapshots
 from tests.support.in_memory.programs.guests import SHUTDOWN_TIMEOUT
 
+_shut_down_without_task = guests.shut_down
+"""A restart migration stops the container within its own task, so the task history has no shutdown."""
+
 
 def qm_or_pct(call: Call) -> Work | str | None:
     stage, world, name = call.stage, call.world, call.name
@@ -95,7 +98,7 @@ def _migrate(call: Call, vmid: int, target: str, options: dict[str, str]) -> Wor
         raise CommandError(f"can't migrate running {kind}", 25)
     if not is_running or call.argv[0] == "qm":
         return (yield from guests.migrate(stage, name, vmid, target))
-    yield from guests.shut_down(stage, name, vmid, float(options.get("timeout", 180)), force=False)
+    yield from _shut_down_without_task(stage, name, vmid, float(options.get("timeout", 180)), force=False)
     try:
         yield from guests.migrate(stage, name, vmid, target)
     except CommandError:
