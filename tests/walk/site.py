@@ -31,6 +31,7 @@ from tests.walk.task_history import logging_tasks
 __all__ = ["Guest", "Site"]
 
 _ASKS_TO_POWER_OFF = r"\b(power|switch|turn) (off {node}|({node}|it) off)\b"
+_ASKS_TO_UNPLUG = r"Manual action: Unplug all power cables of (\w+)"
 
 
 class Pause(Exception):
@@ -257,6 +258,8 @@ class Site(memory_backend.MemoryBackend):
             self.budget -= 1
 
         def noted_answer(lines):
+            if self.may_switch_off and (asked := re.search(_ASKS_TO_UNPLUG, "\n".join(lines[-6:]))):
+                self.outages.switch_off(asked[1])
             typed = answer(lines)
             self.ledger.note_confirmation(lines, typed)
             return typed

@@ -235,6 +235,19 @@ def test_an_isolated_node_is_made_safe_to_reconnect_without_unplugging_it(tmp_pa
         assert (site.faults, site.ledger.unreported) == ([], {})
 
 
+def test_no_failback_is_advised_to_a_node_that_the_ha_rules_do_not_prefer(tmp_path):
+    site = Site(tmp_path)
+    with site.running():
+        site.add(Guest(100, "replica", is_ha=True), "pve01", ["pve02"])
+        site.die("pve01")
+        site.turn()
+        site.model.ha.rules = ""
+        site.model.node_affinity("prefer", "vm:100", "pve02:2,pve01")
+        site.come_back("pve01")
+        assert site.turn() == "ok"
+        assert site.model.nodes_running(100) == ["pve02"]
+
+
 def test_a_container_that_a_failed_failback_has_stopped_is_owed_its_start(tmp_path):
     with cluster(tmp_path, Guest(100, "shared", is_ct=True)) as site:
         site.die("pve03")
@@ -242,9 +255,14 @@ def test_a_container_that_a_failed_failback_has_stopped_is_owed_its_start(tmp_pa
         site.come_back("pve03")
         owner = site.model.owner(100)
         site.model.statuses(100)[100] = "stopped"
+        site.model.set_lock(100, "migrate")
+        assert site.type("pvefleet guest.unlock 100") == 0
         site.type(STATUS)
         assert "should be running" not in text(site)
 
+        site.model.set_lock(100, "migrate")
         site.model.finished_task(owner, "vzmigrate", 100, at=site.stage.now, status="migration aborted")
+        assert site.type("pvefleet guest.unlock 100") == 0
+        assert site.last.endswith(" guest.start 100")
         site.type(STATUS)
         assert f"guest 100 on {owner} should be running" in text(site)

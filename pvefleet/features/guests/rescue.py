@@ -30,6 +30,7 @@ from pvefleet.model.copies.copy import CopyKind
 from pvefleet.model.copies.listing import spare_copies
 from pvefleet.model.guests import owed
 from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.ha.possible_moves import would_leave
 from pvefleet.model.nodes.black_box import last_seen_guests
 from pvefleet.model.replicas import unsalvaged
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target, template_vmids
@@ -110,6 +111,10 @@ def rescued_guests(cluster: Cluster) -> Mapping[int, RescuedGuest]:
         vmid: _moved_guest(cluster, vmid, home, is_recorded=vmid in recorded, is_optional=vmid in optional)
         for vmid, home in homes.items()
     }
+    # HA may have recovered a guest on the node that its rules prefer.
+    for guest in [guest for guest in found.values() if guest.stage is Stage.SAVED and not guest.by_failover]:
+        if would_leave(cluster.ha, guest.vmid, guest.home):
+            del found[guest.vmid]
     found |= {guest.vmid: guest for guest in _guests_on_dead_nodes(cluster, view)}
     return dict(sorted(found.items()))
 

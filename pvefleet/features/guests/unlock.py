@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import ClassVar
 
 from parsers.guest_conf import GuestConf
-from pvefleet.core.advice import Fix, NextStep, manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import Fix, NextStep, manual_step, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.snapshots import (
@@ -27,6 +27,7 @@ from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep
 from pvefleet.engine.targets import Target
+from pvefleet.facts.demand import ask
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
@@ -34,6 +35,7 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.features.guests.locks.kinds import HIBERNATED, LOCAL_LOCKS, TASK_LOCKS, UNFINISHED, possible_task_nodes
 from pvefleet.features.guests.locks.removal import unlock_command
+from pvefleet.features.guests.owed_steps import owe_starts_step
 from pvefleet.features.guests.selection import select_single_guest
 from pvefleet.features.guests.steps import guest_marks
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS, READS, PlacedGuest
@@ -41,6 +43,8 @@ from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.evidence.checks import UNREACHABLE_BMC_CAUTION, needs_only_statement, needs_statement_for_bmc
+from pvefleet.model.guests import owed
+from pvefleet.model.guests.guest import Guest
 from pvefleet.model.quorum.expected_votes import offline_nodes
 from pvefleet.model.verdict import MET, Verdict, unmet
 
@@ -94,6 +98,7 @@ class Premise:
         half: the names of incomplete snapshots.
         newest: the newest complete snapshot if a rollback has left the lock; otherwise empty.
         down: the nodes that could hold the lock, but are confirmed down.
+        owed_for: identifies this unlock if the failed migration has left a container stopped; otherwise empty.
     """
 
     place: PlacedGuest
@@ -101,6 +106,7 @@ class Premise:
     half: tuple[str, ...]
     newest: str = ""
     down: tuple[str, ...] = ()
+    owed_for: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,7 +157,8 @@ class RemoveLock(Procedure[Premise]):
         lock = current.conf.get("lock") or ""
         newest = _newest_snapshot(guest.conf) if lock == "rollback" else ""
         down = _confirmed_down(cluster) if lock and lock not in LOCAL_LOCKS else ()
-        return Premise(PlacedGuest(guest.vmid, guest.type, guest.node), lock, incomplete, newest, down)
+        place = PlacedGuest(guest.vmid, guest.type, guest.node)
+        return Premise(place, lock, incomplete, newest, down, _owed_event(cluster, guest) if lock == "migrate" else "")
 
     def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
         return (premise.place.vmid,)
@@ -176,14 +183,19 @@ class RemoveLock(Procedure[Premise]):
                 node="",
                 condition=f"If {label} has local disks without a replication job",
             )
+        if premise.owed_for:
+            yield suggest(TaskCall("guest.start", vmid))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         place = premise.place
         if not premise.lock:
             return
         other_nodes = () if premise.lock in LOCAL_LOCKS else (partial(are_all_tasks_known, owner=place.node),)
+        reasons, event = {place.vmid: "a failed migration has stopped the guest"}, premise.owed_for
+        owe = (owe_starts_step(place.node, reasons, id="owe", by=self.name, event=event),) if event else ()
         yield Lane(
             (
+                *owe,
                 ActionStep(
                     id=f"unlock/{place.vmid}",
                     title=f"remove the {premise.lock} lock from {place.label}",
@@ -205,6 +217,15 @@ class RemoveLock(Procedure[Premise]):
                 ),
             )
         )
+
+
+def _owed_event(cluster: Cluster, guest: Guest) -> str:
+    """The lock is the last sign of the failed migration, so a start that it has prevented must be recorded."""
+    if guest.type != "lxc" or guest.ha_managed.is_yes:
+        return ""
+    ask(*owed.READS)
+    is_owed = owed.recorded_starts(cluster).is_read and owed.was_stopped_by_migration(cluster, guest.vmid)
+    return f"unlock-{cluster.machines[guest.node].clock:.0f}" if is_owed else ""
 
 
 def _newest_snapshot(conf: GuestConf | None) -> str:

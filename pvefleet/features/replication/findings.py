@@ -85,7 +85,7 @@ _RUN_IN_PROGRESS = (
     manual_step("Wait for the run that is in progress"),
     pvefleet_step("Show its log", TaskCall("replication.log --job {subject}")),
 )
-_FIRST_RUN_IN_PROGRESS = (
+_WAIT_FOR_RUN = (
     pvefleet_step("Wait for the run that is in progress", TaskCall("cluster.status --watch 10")),
     replace(_RUN_IN_PROGRESS[-1], text="show its log", condition="If it takes long"),
 )
@@ -245,7 +245,7 @@ def _cannot_run_now(view: ReplicationView, row: JobRow) -> Fix:
     if row.state is JobState.DISABLED:
         return JOB_DISABLED.fix
     if row.running and row.state is JobState.NEVER:
-        return _FIRST_RUN_IN_PROGRESS
+        return _WAIT_FOR_RUN
     return _RUN_IN_PROGRESS if row.running else ()
 
 
@@ -258,6 +258,11 @@ def _is_offline(view: ReplicationView, node: str) -> bool:
 
 def _is_isolated(view: ReplicationView, node: str) -> bool:
     return any(owner.quorate and node not in (owner.members or ()) for owner in view.owners.values())
+
+
+def _has_missed_target_once(cluster: Cluster, row: JobRow) -> bool:
+    is_ssh_failure = "/usr/bin/ssh" in row.error and row.error.rstrip().endswith("exit code 255")
+    return is_ssh_failure and row.fail_count == 1 and cluster.is_quorate_member(row.target)
 
 
 def _has_target_booted_since(cluster: Cluster, view: ReplicationView, row: JobRow) -> bool:
@@ -285,14 +290,15 @@ def _failure_findings(cluster: Cluster, view: ReplicationView, rows: Sequence[Jo
         message = f"{_job_name(row)} from {row.source} to {row.target} has failed {times}: {reason}"
         kind = REPLICATION_KEEPS_FAILING if row.fail_count >= _PERSISTENT_FAILURES else REPLICATION_FAILED
         read_log, *alternatives = kind.fix
+        was_target_away = _has_target_booted_since(cluster, view, row) or _has_missed_target_once(cluster, row)
         if _cannot_run_now(view, row):
-            fix: Fix = ()
+            fix: Fix = _WAIT_FOR_RUN if row.running and was_target_away else ()
         elif cause := _cause(cluster, row):
             evidence.insert(0, cause.as_cause_of(row.reason or ""))
             fix = (*cause.fix, _RUN_AGAIN)
-        elif _has_target_booted_since(cluster, view, row):
+        elif was_target_away:
             fix = (
-                remark(f"{row.target} has booted since that attempt"),
+                remark(f"{row.target} may have been away at that time, and responds now"),
                 _RUN_NOW,
                 replace(read_log, condition="If it fails again"),
             )

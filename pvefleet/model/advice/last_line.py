@@ -126,7 +126,8 @@ def _by_urgency(findings: Sequence[Finding]) -> list[Finding]:
     # A held guest may wait for a decision, which must not keep another guest off.
     has_start = any(finding.code == held_guests.START_OWED for finding in problems)
     of_holds = {finding.advice for finding in problems if has_start and finding.code == held_guests.GUESTS_HELD}
-    can_act = any(_first_task(found) in _RESCUE_TASKS or found.code == ha.HA_GUEST_IN_ERROR for found in problems)
+    rescues = [found for found in problems if _first_task(found) in _RESCUE_TASKS or found.code == ha.HA_GUEST_IN_ERROR]
+    to_repair = [finding for finding in problems if rescues and _is_dead_node_with(finding, "node.why")]
     is_diverging = any(finding.code in _ALREADY_DIVERGING for finding in problems)
 
     def position(finding: Finding) -> int:
@@ -136,7 +137,9 @@ def _by_urgency(findings: Sequence[Finding]) -> list[Finding]:
             return -1
         if finding in left_to_ha:
             return 2
-        if finding.advice in of_holds or (can_act and _is_dead_node_with(finding, "node.why")):
+        if finding.advice in of_holds or finding in to_repair:
+            return 1
+        if to_repair and finding.severity is Severity.WARNING and finding not in rescues:
             return 1
         return int(_is_symptom(finding) and (finding.severity in severities or finding.subject in subjects))
 

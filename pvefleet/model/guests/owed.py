@@ -251,20 +251,20 @@ def _has_run(cluster: Cluster, start: OwedStart) -> bool:
         return any(task.at >= start.since and (task.is_start or task.is_this_boot) for task in tasks)
     if last := max((task for task in tasks if task.at >= start.since), default=None):
         # If the node that took the guest over has crashed too, the guest is owed its start again.
-        has_ended = last.is_this_boot or not _is_away(cluster, start)
-        return not last.is_start or (has_ended and not _has_migration_failed(cluster, start.vmid, since=last.at))
+        return last.is_this_boot or not last.is_start or not _is_away(cluster, start)
     # A node that was only isolated has kept its guests.
     machine = cluster.machines.get(guest.node) if guest else None
     is_on_failed_node = guest is not None and cluster.names.in_cluster(guest.node) == start.failed_node
     return is_on_failed_node and machine is not None and machine.clock - machine.uptime < start.failed_at - _NOTICE
 
 
-def _has_migration_failed(cluster: Cluster, vmid: int, *, since: int) -> bool:
-    """Check for a failed migration of a container, which stops the container without a task of its own."""
-    tasks = (task for _, _, history in _task_histories(cluster) for task in history.tasks if not task.succeeded)
-    return any(
-        (task.upid.type, task.upid.id) == ("vzmigrate", str(vmid)) and task.upid.starttime >= since for task in tasks
-    )
+def was_stopped_by_migration(cluster: Cluster, vmid: int) -> bool:
+    """Check that a container was running until its migration failed, which stops it without a task of its own."""
+    guest, last = cluster.guests_by_vmid.get(vmid), max(_power_tasks(cluster).get(str(vmid), ()), default=None)
+    if guest is None or guest.state is not GuestState.STOPPED or last is None or not last.is_start:
+        return False
+    failed = (task.upid for _, _, history in _task_histories(cluster) for task in history.tasks if not task.succeeded)
+    return any((upid.type, upid.id) == ("vzmigrate", str(vmid)) and upid.starttime >= last.at for upid in failed)
 
 
 @dataclass(frozen=True, slots=True, order=True)

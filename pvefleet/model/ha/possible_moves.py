@@ -59,6 +59,17 @@ def moves_when_armed(ha: HaModel) -> frozenset[HaMove]:
     return frozenset((*due, *later, *_queued_moves(ha, constraints)))
 
 
+def would_leave(ha: HaModel, vmid: int, node: str) -> bool:
+    """Check that the HA rules would move the guest away from *node*, once all nodes are online."""
+    resource = next((found for found in ha.resources.or_else({}).values() if found.vmid == vmid), None)
+    if resource is None or resource.state == "ignored":
+        return False
+    constraints = placement_constraints(ha)
+    failback = constraints.failback.get(resource.sid, resource.failback is not False)
+    request = PlacementRequest(resource.sid, node, None, failback, recovering=False)
+    return bool(_destinations({resource.sid: request}, constraints, NodeLoads(ha.nodes)))
+
+
 def _moves(ha: HaModel, constraints: PlacementConstraints, nodes: frozenset[str], *, is_due: bool) -> Iterator[HaMove]:
     in_maintenance = {node for node, state in ha.node_states.items() if state == "maintenance"}
     load = NodeLoads(nodes - in_maintenance)
