@@ -235,6 +235,18 @@ def test_an_isolated_node_is_made_safe_to_reconnect_without_unplugging_it(tmp_pa
         assert (site.faults, site.ledger.unreported) == ([], {})
 
 
+def test_a_refused_failover_does_not_advise_a_reconnection_while_ha_recovers_a_replicated_guest(tmp_path):
+    site = Site(tmp_path, bmc=True)
+    with site.running():
+        site.add(Guest(100, "replica", is_ha=True), "pve01", ["pve02"])
+        site.add(Guest(101, "nothing"), "pve01")
+        site.wait(100.0)
+        site.isolate("pve01", 30.0, is_reachable=False)
+        assert site.type(failover("pve01")) == 3
+        assert "Keep pve01 out of the cluster" in text(site)
+        assert site.last.endswith(" cluster.status --watch 10")
+
+
 def test_no_failback_is_advised_to_a_node_that_the_ha_rules_do_not_prefer(tmp_path):
     site = Site(tmp_path)
     with site.running():

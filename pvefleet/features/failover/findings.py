@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from pvefleet.core.advice import Fix, NextStep, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.catalogue import kind_by_code
+from pvefleet.core.findings.evidence import SIGN_OF_LIFE
 from pvefleet.core.findings.failover import (
     BACKUP_IS_NEWER,
     CONFIG_REFERS_TO_FAILED_NODE,
@@ -46,6 +47,7 @@ from pvefleet.model.nodes.references import REPLICATION_CFG, find_node_reference
 from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.quorum.departure import left_membership_at
 from pvefleet.model.replicas.jobs import cluster_time
+from pvefleet.model.replicas.unreplicated import wait_for_recovery
 
 _SAME_TIME_SECONDS = 60
 """Replicas whose times differ by at most this many seconds count as being from the same point in time."""
@@ -95,7 +97,9 @@ def failover_findings(cluster: Cluster, options: FailoverOptions) -> Iterator[Fi
     if proof is None:
         yield FAILED_NODE_NOT_CHECKED.finding(name, f"{name} could not be checked for signs of life")
     elif not proof.suffices and (proof.alive or not is_futile(cluster, options)):
-        yield from proof.findings
+        wait = wait_for_recovery(cluster, name) if proof.alive else ()
+        for finding in proof.findings:
+            yield finding.with_advice(wait) if wait and finding.code == SIGN_OF_LIFE else finding
     if main is None or not main.quorate:
         status, subject = expected.main_quorum_status(cluster), cluster.name or "cluster"
         if len(members.partitions) > 1:

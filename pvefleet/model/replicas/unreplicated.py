@@ -173,7 +173,7 @@ def rejoin_protection_fix(facts: ClusterFacts, node: str) -> Fix:
     facts = with_advice_facts(facts)
     guests = [guest for guest in endangered_by_rejoin(facts).get(node, ()) if guest.confirmed]
     if not guests:
-        return _wait_for_recovery(facts, node)
+        return wait_for_recovery(facts, node) if node in endangered_by_rejoin(facts) else ()
     keep_out = manual_step(f"Keep {node} out of the cluster until its unreplicated data is protected")
     if _is_ha_known(facts) and (step := _step_without_runbook(guests)):
         return keep_out, step
@@ -184,10 +184,10 @@ def rejoin_protection_fix(facts: ClusterFacts, node: str) -> Fix:
     return keep_out, pvefleet_step("Suspend replication and HA failback with the runbook", runbook)
 
 
-def _wait_for_recovery(facts: ClusterFacts, node: str) -> Fix:
+def wait_for_recovery(facts: ClusterFacts, node: str) -> Fix:
     """Return the steps for an isolated node whose replicated guests HA is about to recover."""
     ha, (jobs, owners) = build_ha_model(facts), _jobs_and_owners(facts)
-    if node not in endangered_by_rejoin(facts) or not is_recovery_under_way(ha, node):
+    if not is_recovery_under_way(ha, node):
         return ()
     managed = {resource.vmid for resource in ha.resources.or_else({}).values() if is_wanted_by_ha(resource)}
     if not any(job.guest in managed and owners.get(job.guest) == node for job in jobs):
