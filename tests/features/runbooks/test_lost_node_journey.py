@@ -69,7 +69,7 @@ def test_operator_does_not_confirm_that_a_node_is_unplugged_without_knowing_it(t
     with failed_home(tmp_path) as site:
         site.off.clear()
 
-        assert site.turn() == "stop"
+        assert site.turn() == "manual"
 
         assert f"paused: Unplug {HOME}" in site.screen_text, screens(site)
         assert "marked as done" not in screens(site)

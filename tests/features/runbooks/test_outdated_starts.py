@@ -41,18 +41,19 @@ def test_every_runbook_step_that_gives_quorum_natively_checks_the_waiting_starts
 
 
 @pytest.mark.parametrize(
-    ("is_waiting", "configs", "is_met"),
+    ("task", "configs", "is_met"),
     [
-        (False, {110: "onboot: 1\n"}, True),
-        (True, {100: "onboot: 1\n", 110: "onboot: 0\n"}, True),
-        (True, {}, True),
-        (True, {100: "onboot: 1\n", 1100: "onboot: 1\n"}, False),
-        (True, None, False),
+        ("ended", {110: "onboot: 1\n"}, True),
+        ("queued", {110: "onboot: 1\n"}, False),
+        ("waiting", {100: "onboot: 1\n", 110: "onboot: 0\n"}, True),
+        ("waiting", {}, True),
+        ("waiting", {100: "onboot: 1\n", 1100: "onboot: 1\n"}, False),
+        ("waiting", None, False),
     ],
-    ids=["no task", "own guest", "no guests", "guest of another node", "pmxcfs is down"],
+    ids=["no task", "queued", "own guest", "no guests", "guest of another node", "pmxcfs is down"],
 )
 def test_no_outdated_start_fails_only_if_a_task_waits_and_may_start_another_nodes_guest(
-    tmp_path: Path, is_waiting: bool, configs: dict[int, str] | None, is_met: bool
+    tmp_path: Path, task: str, configs: dict[int, str] | None, is_met: bool
 ) -> None:
     node = NodeValue("pve03", "pve03", guests=[SimpleNamespace(id="100")])
     (condition,) = Conditions(str).no_outdated_start(node)
@@ -60,7 +61,8 @@ def test_no_outdated_start_fails_only_if_a_task_waits_and_may_start_another_node
         (directory := tmp_path / "local/qemu-server").mkdir(parents=True)
         for vmid, text in configs.items():
             (directory / f"{vmid}.conf").write_text(text)
-    script = f"pgrep() {{ return {int(not is_waiting)}; }}; {condition.test.line.replace('/etc/pve', str(tmp_path))}"
+    programs = f"pgrep() {{ [ {task} = waiting ]; }}; systemctl() {{ [ {task} = ended ]; }}"
+    script = f"{programs}; {condition.test.line.replace('/etc/pve', str(tmp_path))}"
 
     result = subprocess.run(["sh", "-c", script], capture_output=True, timeout=HANG_TIMEOUT_SECONDS, check=False)
 

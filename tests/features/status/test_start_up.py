@@ -21,7 +21,7 @@ identity = "id_ed25519"
 address = "127.0.0.1:1"
 """
 PROGRAM = """\
-import json, os, sys, threading
+import importlib, json, os, sys, threading
 from pvefleet.__main__ import main
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.transport.ssh.node import SshNode
@@ -40,6 +40,12 @@ def delay_checks_until_poll(event, arguments):
     if event == "import" and arguments[0] == "pvefleet.features.status.follow_up_command" and "login" in loaded:
         polled.wait(30)
 
+def import_module(name, package=None, original=importlib.import_module):
+    # This function raises no audit event.
+    if name == "pvefleet.model.cluster":
+        delay_checks_until_poll("import", ["pvefleet.features.status.follow_up_command"])
+    return original(name, package)
+
 def report(code):
     note("exit")
     with open(os.environ["LOADED"], "w") as file:
@@ -48,6 +54,7 @@ def report(code):
 
 SshNode.connect_in_background, SshNode.run, os._exit = lambda _node: note("login"), run, report
 sys.addaudithook(delay_checks_until_poll)
+importlib.import_module = import_module
 main()
 """
 """Runs the command line with a node that opens no connection, and notes the loaded modules at each moment."""

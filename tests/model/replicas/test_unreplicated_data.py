@@ -76,10 +76,13 @@ def test_refresh_node_is_refused_if_the_job_state_is_unknown() -> None:
     assert findings["FOV-W-0020", "300"].commands == ("fab replication.status",)
 
 
-def test_the_advised_runbook_suspends_the_failback_to_an_isolated_node() -> None:
+def test_the_advice_and_the_runbook_suspend_the_failback_to_an_isolated_node() -> None:
     fleet = fleet_of(with_a_rebooted_node())
 
-    assert cluster_status(fleet).findings[0].commands[0] == "fab runbook.run lost-node --set node=pve02"
+    assert cluster_status(fleet).findings[0].commands[:2] == (
+        "fab replication.disable 300-0",
+        "fab ha.set 300 --failback no",
+    )
     nodes = cluster_values(failover_facts(with_a_rebooted_node()), fleet.entries)["nodes"]
     assert "300" in map(str, nodes[1].failing_back)
 
