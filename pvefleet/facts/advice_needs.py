@@ -14,6 +14,7 @@ from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
+from pvefleet.facts.guests.last_samples import RUNNING_BEFORE_BOOT
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
@@ -143,8 +144,8 @@ def has_crashed_recently(node: NodeFacts) -> bool:
 
 
 def _may_have_lost_a_guest_in_a_crash(facts: ClusterFacts) -> bool:
-    """Check for a stopped guest on a crashed node. Only the agent knows whether it was running."""
-    for node in facts.responding_nodes if any(node.agent for node in facts.responding_nodes) else ():
+    """Check for a stopped guest on a crashed node."""
+    for node in facts.responding_nodes:
         owned, processes = node.guests_owned.or_none, node[GUESTS].processes.or_none
         own = {guest.vmid for guest in owned.guests if guest.node == node.pve_name} if owned else set()
         if processes and own.difference(processes.running) and has_crashed_recently(node):
@@ -199,7 +200,9 @@ START_UNLOCKED_GUEST = AdviceNeed((GUESTS, HELD_GUESTS), _has_a_lock_without_tas
 CONFIRM_OWED_GUEST = AdviceNeed((GUEST_CONFIGS, TASK_HISTORY), _may_owe_a_guest)
 FIND_OLD_VOLUMES = AdviceNeed((LOCAL_VOLUMES, ZFS, REPLICATION), _may_have_old_volumes)
 FIND_RECOVERED_GUESTS = AdviceNeed((HA_RECOVERIES, GUEST_CONFIGS, TASK_HISTORY), _has_an_ha_node_crashed)
-FIND_CRASHED_GUESTS = AdviceNeed((BOOT_RECORDS, GUEST_CONFIGS, TASK_HISTORY), _may_have_lost_a_guest_in_a_crash)
+FIND_CRASHED_GUESTS = AdviceNeed(
+    (BOOT_RECORDS, RUNNING_BEFORE_BOOT, GUEST_CONFIGS, TASK_HISTORY), _may_have_lost_a_guest_in_a_crash
+)
 FIND_COPY = AdviceNeed((GUEST_CONFIGS, ZFS), _has_a_replicated_guest_in_ha_error)
 FIND_RESCUE = AdviceNeed((OWED_STARTS, HA, GUESTS, *FIND_RECOVERED_GUESTS.sections), _has_a_disabled_job)
 RECONNECT_NODE = AdviceNeed((ISOLATION,))

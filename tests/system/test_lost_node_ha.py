@@ -87,7 +87,7 @@ def test_lost_node_runbook_saves_the_data_of_a_fenced_node_that_has_rebooted(tmp
         status = operator.until(("REP-W-0027", "pve02"), ("COR-E-0001", "pve02"), others=True)
         refused = operator.fab("cluster.refresh-node", "pve02", "--plan")
 
-        assert status.document["findings"][0]["commands"][0] == "fab runbook.run lost-node --set node=pve02"
+        assert status.document["findings"][0]["commands"][0].startswith("fab replication.disable ")
         assert (refused.exit, "FOV-W-0020" in refused.out) == (3, True)
         rehearsed.recover_with_pvefleet(fault)
         assert_recovered(rehearsed)

@@ -104,6 +104,8 @@ def _flaws(ledger, turns, waits, unrescued):
             yield kind, f"guests {vmids}"
     if jobs := [job.id for job in ledger.world.replication_jobs.values() if job.is_disabled]:
         yield "disabled jobs", ", ".join(jobs)
+    if "failback 0" in (ledger.world.ha.resources or ""):
+        yield "failback off", "an HA resource has lost its failback"
     for command, seconds in waits.items():
         if seconds > MAX_WAIT_SECONDS:
             yield "long wait", f"{seconds / 60:.0f} min in {command}"

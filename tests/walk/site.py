@@ -61,7 +61,7 @@ class Site(memory_backend.MemoryBackend):
         self.has_bmcs, self.may_switch_off, self.budget = bmc, False, None
         self.log, self.turns, self.waits, self._has_acted = [], [], {}, False
         self.code, self.screen_text, self.last = 0, "", ""
-        self._command, self._polls, self._progress, self._seen_off = "", 0, (0, 0.0), set()
+        self._command, self._polls, self._progress = "", 0, (0, 0.0)
         self.stage.violations, self._samples = [], {}
         self.ledger, self.outages = Ledger(self.stage, self.note), Outages(self.stage, self.note)
         self.black_boxes = BlackBoxes(self.stage) if agent else None
@@ -130,6 +130,9 @@ class Site(memory_backend.MemoryBackend):
     def _keep_last_samples(self, node):
         """The statistics on the other nodes keep the last sample of each guest that was running."""
         self._samples |= {vmid: f"{vmid} {int(self.stage.now)} running\n" for vmid in self.model[node].running_guests}
+        if self.model[node].is_powered:
+            running = "".join(f"{vmid}\n" for vmid in self.model[node].running_guests)
+            self.model[node].outputs["running-before-boot"] = (0, running, "")
         for other in self.model.nodes.values():
             other.outputs["last-samples"] = (0, "".join(self._samples.values()), "")
 
@@ -146,14 +149,7 @@ class Site(memory_backend.MemoryBackend):
                 guest.should_run = None
 
     def _after_boot(self, node):
-        """Without the agent, nothing shows which guests ran before an outage that no command has seen."""
         self.model.finished_task(node, "startall", "", at=self.stage.now)
-        if not (self.black_boxes or self._command or node in self._seen_off):
-            for guest in self._guests_on(node):
-                if guest.should_run and not (guest.is_ha or guest.onboot):
-                    self.note(f"nothing records that guest {guest.vmid} was running")
-                    guest.should_run = None
-        self._seen_off.discard(node)
 
     def _probe(self, entry, facts):
         observations = super()._probe(entry, facts)
@@ -275,7 +271,6 @@ class Site(memory_backend.MemoryBackend):
             # Nothing tells a node that has died during its own reboot from one that boots slowly.
             self.waits.pop(command, None)
         self._has_acted = len(self.stage.commands_run) > changes
-        self._seen_off |= {name for name, node in self.model.nodes.items() if not node.is_powered}
         self.ledger.audit(command)
         self.ledger.note_screen(lines)
         return self.code, lines

@@ -22,6 +22,7 @@ def add_storages(world, *, is_lvm):
         "nfs: nas\n\tcontent images,rootdir\n\tpath /mnt/pve/nas\n\tserver 192.0.2.200\n\texport /guests\n"
     )
     world.backup_storages["pbs"], world.backup_jobs["nightly"] = BackupStorage(), "all 1;storage pbs"
+    world.nas = []
     world.storage_contents = {node: dict.fromkeys([_NAS, *[LOCAL_LVM] * is_lvm], ()) for node in world.nodes}
     if is_lvm:
         world.override("zfs-datasets", (0, "", ""))

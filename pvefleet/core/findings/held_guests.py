@@ -30,8 +30,8 @@ START_OWED = Kind(
 DOWN_SINCE_CRASH = Kind(
     "HLD-W-0004",
     "guests have been down since their node crashed",
-    "The black box and the task history show that these guests were running when their node went down without a "
-    "shutdown. They have neither onboot nor HA, so nothing has started them. This ends a day after the boot.",
+    "The black box or the statistics of Proxmox VE show that these guests were running when their node went down "
+    "without a shutdown. They have neither onboot nor HA, so nothing has started them. This ends a day after the boot.",
     pvefleet_step("Start the guests", TaskCall("guest.start {vmids}")),
     acceptable=True,
 )

@@ -46,6 +46,16 @@ RECOVERED_DATA_OVERWRITTEN = Kind(
     pvefleet_step("List the copies that remain", TaskCall("guest.backups {vmids}")),
 )
 
+FAILBACK_STILL_OFF = Kind(
+    "FOV-W-0043",
+    "HA failback is still off after a rescue",
+    "The failback was turned off while a node was missing, so that HA would not overwrite that node's unreplicated "
+    "data. All nodes are back, and the guests have no unsaved data there.",
+    pvefleet_step("Turn the failback on again", TaskCall("ha.set {vmids} --failback yes")),
+    pvefleet_step("confirm that", TaskCall("ha.set {vmids} --failback no"), condition="If it should stay off"),
+    acceptable=True,
+)
+
 
 def failover_command(node: str) -> TaskCall:
     """Return the command that starts the guests of the dead *node* elsewhere. It shows its plan before it asks."""

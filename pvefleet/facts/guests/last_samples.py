@@ -20,7 +20,7 @@ _DIRECTORY = "/var/lib/rrdcached/db"
 # A stock node has librrds-perl, but no rrdtool. rrdcached holds a file's last samples back for up to an hour; PENDING
 # lists them without making it write. The files of Proxmox VE 8 keep 70 minutes in rows of one minute, and treat a pause
 # of more than 120 s as a gap. The alarm ends the program before a timeout would add a warning to the plan.
-_PROGRAM = r"""
+_FUNCTIONS = r"""
 alarm shift;
 my $daemon = IO::Socket::UNIX->new("/var/run/rrdcached.sock");
 sub sample {
@@ -33,12 +33,17 @@ sub pending {
   my ($count) = <$daemon> =~ /^(\d+) / or die "rrdcached did not list its pending updates\n";
   return map { sample((split /:/, <$daemon>)[0, 2, 3, 4]) } 1 .. $count;
 }
+sub rows {
+  my ($file, $seconds, $end) = @_;
+  my ($time, $step, undef, $rows) = RRDs::fetch($file, "AVERAGE", "-r", 60, "-s", $end - $seconds, "-e", $end);
+  return grep { $_->[0] < $end } map { sample($time + $step * $_, @{$rows->[$_]}[1, 2, 3]) } 0 .. $#$rows;
+}
+"""
+_LAST = r"""
 sub stored {
   my $info = RRDs::info($_[0]) or return;
   my $last = $info->{last_update};
-  my ($time, $step, undef, $rows) = RRDs::fetch($_[0], "AVERAGE", "-r", 60, "-s", $last - 3600, "-e", $last);
-  my @minutes = grep { $_->[0] < $last } map { sample($time + $step * $_, @{$rows->[$_]}[1, 2, 3]) } 0 .. $#$rows;
-  return @minutes, sample($last, map { $info->{"ds[$_].last_ds"} } qw(cpu maxmem mem));
+  return rows($_[0], 3600, $last), sample($last, map { $info->{"ds[$_].last_ds"} } qw(cpu maxmem mem));
 }
 for my $file (@ARGV) {
   my ($vmid) = $file =~ m{/(\d+)$} or next;
@@ -53,10 +58,17 @@ for my $file (@ARGV) {
   print "$vmid $at stopped $since\n" if $state eq "stopped";
 }
 """
-_READ = f"""\
-set -- {_DIRECTORY}/pve*-vm*/[1-9]*
-[ -e "$1" ] || exit 0
-exec perl -MCwd -MIO::Socket::UNIX -MRRDs -e {shlex.quote(_PROGRAM)} {scaled_timeout(2)} "$@"
+_BEFORE_BOOT = r"""
+open my $stat, "<", "/proc/stat" or die "/proc/stat: $!\n";
+my ($boot) = map { /^btime (\d+)/ } <$stat>;
+for my $file (@ARGV) {
+  my ($vmid) = $file =~ m{/(\d+)$} or next;
+  my @samples = grep { $_->[1] && $_->[0] < $boot } pending($file);
+  for my $seconds (3600, 6 * 3600, 7 * 86400) {
+    @samples = grep { $_->[1] } rows($file, $seconds, $boot) if !@samples;
+  }
+  print "$vmid\n" if @samples && $samples[-1][1] eq "running";
+}
 """
 _LINE = re.compile(r"(\d{1,9}) (\d{1,12}) (?:running|stopped (\d{1,12}))")
 
@@ -84,5 +96,21 @@ def _parse(text: str) -> tuple[LastSample, ...]:
     return tuple(samples)
 
 
-LAST_SAMPLES = section_of(Source(_NAME, _READ, 4), f"the guest statistics in {_DIRECTORY}", _parse, notes_only=True)
+def _parse_vmids(text: str) -> frozenset[int]:
+    if invalid := [line for line in text.splitlines() if not re.fullmatch(r"\d{1,9}", line)]:
+        raise ParseError("running-before-boot", "expected a VMID", excerpt=invalid[0][:80])
+    return frozenset(map(int, text.splitlines()))
+
+
+def _source(name: str, program: str) -> Source:
+    perl = f"perl -MCwd -MIO::Socket::UNIX -MRRDs -e {shlex.quote(_FUNCTIONS + program)} {scaled_timeout(2)}"
+    return Source(name, f'set -- {_DIRECTORY}/pve*-vm*/[1-9]*\n[ -e "$1" ] || exit 0\nexec {perl} "$@"\n', 4)
+
+
+_STATISTICS = f"the guest statistics in {_DIRECTORY}"
+RUNNING_BEFORE_BOOT = section_of(
+    _source("running-before-boot", _BEFORE_BOOT), _STATISTICS, _parse_vmids, notes_only=True
+)
+"""The guests of all nodes that were running in their last sample before this node's boot, up to a week before it."""
+LAST_SAMPLES = section_of(_source(_NAME, _LAST), _STATISTICS, _parse, notes_only=True)
 """After an upgrade from Proxmox VE 8, a guest can have two files, and so two samples."""

@@ -143,7 +143,13 @@ def decide_failover(
     going = tuple(
         replace(guest, ha=released[guest.vmid]) if guest.vmid in released else guest for guest in placed.going
     )
-    return Decision(going, tuple(sorted((*staying, *placed.staying), key=lambda guest: guest.vmid)), placed.doubts)
+    not_moved = {guest.vmid: guest for guest in (*staying, *placed.staying)}
+    if waiting := {guest.vmid for guest in staying if guest.why == _NOT_RECOVERED["recovery"]}:
+        # A release from HA would not help a guest that only a backup can bring back.
+        if_released = accepted | {f"{HA_NOT_RECOVERING}:{vmid}" for vmid in waiting}
+        other = decide_failover(cluster, options, if_released, hypothetical=hypothetical, unavailable=unavailable)
+        not_moved |= {guest.vmid: guest for guest in other.staying if guest.vmid in waiting and guest.has_no_replica}
+    return Decision(going, tuple(guest for _, guest in sorted(not_moved.items())), placed.doubts)
 
 
 def _thin_copies(cluster: Cluster, guests: Sequence[Needs], lost: str) -> dict[int, Copy]:

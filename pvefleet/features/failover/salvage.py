@@ -247,6 +247,7 @@ class Salvage(Procedure[Premise]):
             Move(vmid, names.in_cluster(cluster.reported_owner(vmid)), is_started=False)
             for vmid in sorted(moved)
             if vmid not in recovered and recorded_entry(cluster, vmid) is None
+            if job_to(cluster.replication, vmid, self.node) or not cluster.replication.jobs_of(vmid)
         )
         is_writable = recorded_starts(cluster).is_read
         return (

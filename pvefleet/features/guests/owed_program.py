@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from pvefleet.features.guests.backup.etc_pve_on_node import (
@@ -20,7 +20,7 @@ from pvefleet.model.guests.identity import is_another_guest
 
 RECORD = "pvefleet-owed-starts.json"
 LOCKS = ("file-pvefleet-owed-starts_json",)
-_WAY_BACK = ("home", "target", "left_at", "volumes", "volumes_elsewhere")
+_WAY_BACK = ("home", "target", "left_at", "volumes", "volumes_elsewhere", "is_failback_off")
 
 
 def owe(files: Files, reasons: Mapping[str, Iterable[int]], *, by: str, event: str, now: int) -> None:
@@ -61,6 +61,7 @@ def record_failure(files: Files, failure: Record, *, now: int) -> None:
             "is_started": is_started,
             "failed_node": node,
             "failed_at": failure["at"],
+            "is_failback_off": before.get("is_failback_off", False),
             **_way_back(before, node, failure["at"], move),
         }
     write_record(files, RECORD, record)
@@ -95,9 +96,24 @@ def forget(files: Files, vmids: Iterable[int], *, start: bool = False, home: boo
         has_volumes = {*guest.get("volumes_elsewhere", ()), *([guest["home"]] if "volumes" in guest else ())} - {owner}
         # The entry of a guest on its failed node shows that its start was discarded.
         is_discarded = start and guest.get("failed_node") == owner
-        if owner and "by" in guest and (guest["start"] or is_away or has_volumes or is_discarded):
+        is_pending = guest["start"] or is_away or has_volumes or guest.get("is_failback_off")
+        if owner and "by" in guest and (is_pending or is_discarded):
             record["guests"][str(vmid)] = guest
     write_record(files, RECORD, record)
+
+
+def record_failback(files: Files, vmids: Sequence[int], *, is_off: bool, now: int) -> None:
+    """Record that the guests' HA failback is suspended, or that it no longer is."""
+    record, configs = read_record(files, RECORD), files.guest_configs()
+    for vmid in vmids:
+        identity = read_identity(files, configs.get(vmid))
+        entry = record["guests"].get(str(vmid))
+        if entry is None or is_another_guest(entry["identity"], identity):
+            entry = {"by": "ha.set", "event": "", "since": now, "reason": "", "identity": identity, "start": False}
+        record["guests"][str(vmid)] = entry | {"is_failback_off": is_off}
+    write_record(files, RECORD, record)
+    if not is_off:
+        forget(files, vmids)
 
 
 def _owner(configs: Mapping[int, str], vmid: int) -> str:
@@ -108,7 +124,7 @@ def main(root: str, action: str, *arguments: str) -> None:
     """Run an action on the /etc/pve at *root*. REASONS and FAILURE are JSON.
 
     The actions are ``owe BY EVENT REASONS``, ``failure FAILURE``, ``forget VMID...`` for starts, ``remove VMID...`` for
-    starts and failbacks, and ``salvaged NODE VMID...`` for old volumes.
+    starts and failbacks, ``salvaged NODE VMID...`` for old volumes, and ``failback off|on VMID...`` for HA's failback.
     """
     files = Mounted(Path(root))
     with locked(root, LOCKS) as now:
@@ -117,6 +133,8 @@ def main(root: str, action: str, *arguments: str) -> None:
             owe(files, json.loads(reasons), by=by, event=event, now=now)
         elif action == "failure":
             record_failure(files, json.loads(arguments[0]), now=now)
+        elif action == "failback":
+            record_failback(files, list(map(int, arguments[1:])), is_off=arguments[0] == "off", now=now)
         elif action == "salvaged":
             forget(files, map(int, arguments[1:]), node=arguments[0])
         else:

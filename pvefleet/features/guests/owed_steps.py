@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from functools import partial
 
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.engine.commands import Command
-from pvefleet.engine.steps import ActionStep, OnResume
+from pvefleet.engine.steps import ActionStep, OnResume, Step
 from pvefleet.facts.guests.owed_starts import RECORD
 from pvefleet.features.guests.owed_program import LOCKS
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
+from pvefleet.model.guests import owed
+from pvefleet.model.ha.failback import has_failback
 from pvefleet.model.verdict import MET, Check, Verdict, unmet
 
 _COMMAND_TIMEOUT = 110.0
@@ -95,6 +97,37 @@ def forget_failover_step(node: str, vmids: Sequence[int], *, id: str) -> ActionS
     """Return the step that removes the guests' failbacks and starts from the record, through the quorate *node*."""
     done = partial(_are_forgotten, node=node, vmids=vmids, with_failback=True)
     return _step(id, f"forget the failover of {format_vmids(vmids)}", node, ("remove", *map(str, vmids)), done)
+
+
+@dataclass(frozen=True, slots=True)
+class FailbackRecord:
+    """The guests whose HA failback a change suspends, or whose suspension it ends."""
+
+    vmids: tuple[int, ...] = ()
+    is_off: bool = False
+
+    @staticmethod
+    def for_change(cluster: Cluster, vmids: Iterable[int], *, is_off: bool) -> FailbackRecord:
+        """A failback is only suspended if it is turned off while a node is missing. *vmids* get the new setting."""
+        if is_off and not all(cluster.is_quorate_member(node.name) for node in cluster.nodes):
+            vmids = (vmid for vmid in vmids if cluster.replication.jobs_of(vmid) and has_failback(cluster.ha, vmid))
+            return FailbackRecord(tuple(vmids) if owed.recorded_starts(cluster).is_read else (), is_off=True)
+        return FailbackRecord(tuple(vmid for vmid in vmids if vmid in owed.suspended_failbacks(cluster)))
+
+    def around(self, steps: Sequence[Step], node: str) -> tuple[Step, ...]:
+        """Add the update of the record to the *steps* of the change, so that it covers all of the suspension."""
+        if not self.vmids:
+            return tuple(steps)
+        state = "suspended until the rescue has ended" if self.is_off else "no longer suspended"
+        title = f"record that the HA failback of {format_vmids(self.vmids)} is {state}"
+        arguments = ("failback", "off" if self.is_off else "on", *map(str, self.vmids))
+        step = _step("record", title, node, arguments, partial(self._is_recorded, node=node), OnResume.TRUST_JOURNAL)
+        return (step, *steps) if self.is_off else (*steps, step)
+
+    def _is_recorded(self, cluster: Cluster, *, node: str) -> Verdict:
+        suspended = {vmid for vmid, entry in cluster.node(node).owed_starts.value.items() if entry.is_failback_off}
+        pending = [vmid for vmid in self.vmids if (vmid in suspended) != self.is_off]
+        return unmet(f"the HA failback of {format_vmids(pending)} is not recorded") if pending else MET
 
 
 def _step(

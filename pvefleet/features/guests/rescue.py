@@ -104,19 +104,26 @@ def rescued_guests(cluster: Cluster) -> Mapping[int, RescuedGuest]:
     homes.update(recorded)
     if homes:
         # These guests need a restore or a recovery from a replica, and have findings of their own.
-        excluded = {*owed.held_guests(cluster).or_else(()), *guests_without_disks(cluster)}
+        holds = owed.held_guests(cluster).or_else({})
+        excluded = {vmid for vmid, hold in holds.items() if not (hold.released and vmid in recorded)}
+        excluded.update(guests_without_disks(cluster))
         homes = {vmid: home for vmid, home in homes.items() if vmid not in excluded}
     optional = {vmid for vmid in recovered if vmid not in recorded and not view.jobs_of(vmid)}
     found = {
         vmid: _moved_guest(cluster, vmid, home, is_recorded=vmid in recorded, is_optional=vmid in optional)
         for vmid, home in homes.items()
     }
-    # HA may have recovered a guest on the node that its rules prefer.
-    for guest in [guest for guest in found.values() if guest.stage is Stage.SAVED and not guest.by_failover]:
-        if would_leave(cluster.ha, guest.vmid, guest.home):
-            del found[guest.vmid]
+    found = {vmid: guest for vmid, guest in found.items() if not _is_placed_by_ha(cluster, guest)}
     found |= {guest.vmid: guest for guest in _guests_on_dead_nodes(cluster, view)}
     return dict(sorted(found.items()))
+
+
+def _is_placed_by_ha(cluster: Cluster, guest: RescuedGuest) -> bool:
+    """Check that only the failback is left, and that HA is moving the guest or would move it off its home again."""
+    if guest.stage is not Stage.SAVED:
+        return False
+    states = (service.state for sid, service in cluster.ha.services.items() if sid.endswith(f":{guest.vmid}"))
+    return any(state in ("migrate", "relocate") for state in states) or would_leave(cluster.ha, guest.vmid, guest.home)
 
 
 def _moved_guest(

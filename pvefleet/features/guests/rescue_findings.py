@@ -14,6 +14,7 @@ from pvefleet.core.findings.rescue import (
     DISCARD_FAILBACK,
     FAIL_BACK,
     FAILBACK_PENDING,
+    FAILBACK_STILL_OFF,
     RECOVERED_BY_HA,
     RECOVERED_DATA_OVERWRITTEN,
     SALVAGE,
@@ -29,6 +30,8 @@ from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.old_volumes import old_volumes
+from pvefleet.model.guests.owed import suspended_failbacks
+from pvefleet.model.ha.failback import failback_commands, failback_enabled
 from pvefleet.model.replicas.jobs import effective_target
 from pvefleet.model.replicas.unreplicated import begins_with_protection, protection_fix
 
@@ -59,6 +62,26 @@ def failback_findings(cluster: Cluster) -> Iterator[Finding]:
         ):
             message = f"replication has overwritten the unreplicated data of {format_vmids(vmids)} on {node}"
             yield RECOVERED_DATA_OVERWRITTEN.finding(node, message, affected=vmids, vmids=selector_for(vmids))
+
+
+def suspended_failback_findings(cluster: Cluster) -> Iterator[Finding]:
+    """Yield a finding for the guests whose rescue has ended, except for the HA failback that it has turned off."""
+    cluster = with_advice_facts(cluster)
+    suspended = suspended_failbacks(cluster)
+    if not (suspended and all(cluster.is_quorate_member(node.name) for node in cluster.nodes)):
+        return
+    ha, rescued = cluster.ha, {guest.vmid for guest in moved_guests(cluster) if not guest.is_optional}
+    resources = (resource for resource in ha.resources.or_else({}).values() if resource.vmid in suspended - rescued)
+    if vmids := sorted(
+        found.vmid for found in resources if found.state != "ignored" and not failback_enabled(ha, found)
+    ):
+        turn_on, keep_off = FAILBACK_STILL_OFF.fix
+        fix = (
+            *(replace(turn_on, command=command) for command in failback_commands(ha, vmids, "yes")),
+            *(replace(keep_off, command=command) for command in failback_commands(ha, vmids, "no")),
+        )
+        message = f"HA failback is still off for {format_vmids(vmids)} after a rescue"
+        yield FAILBACK_STILL_OFF.finding(cluster.name or "cluster", message, fix=fix, affected=vmids)
 
 
 def _by_returned_node(cluster: Cluster) -> Mapping[str, Sequence[RescuedGuest]]:

@@ -13,6 +13,8 @@ from pvefleet.core.findings.ha import HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
 from pvefleet.core.stored_names import stored_as
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
+from pvefleet.engine.steps import Step
+from pvefleet.features.guests.owed_steps import FailbackRecord
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import estimate, resource_steps, rule_steps
@@ -40,6 +42,7 @@ class Premise:
     after: RuleSettings | None
     guests: tuple[ResourceChange, ...]
     promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
+    failback: FailbackRecord = field(default=FailbackRecord(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,8 +102,9 @@ class _ManageGroup(ManagePlacement[Premise]):
                 atomic=is_single,
             )
             steps.insert(len(steps) if members_come_last else 0, step)
-        if steps:
-            yield Lane((*steps, *guest_state.verification_step(premise.promises)))
+        change: tuple[Step, ...] = (*steps, *guest_state.verification_step(premise.promises)) if steps else ()
+        if lane := premise.failback.around(change, through):
+            yield Lane(lane)
 
     def _models(self, cluster: Cluster) -> tuple[HaModel, HaModel]:
         ha, premise = self._change(cluster)
@@ -172,6 +176,13 @@ class SetGroup(_WriteGroup):
     ) -> tuple[RuleSettings | None, Collection[str]]:
         require_existing("group", self.group, configured_groups(ha))
         return requested_group(cluster, self.request, before), requested_members(cluster, ha, self.request, members)
+
+    def premise(self, cluster: Cluster) -> Premise:
+        premise, setting = _WriteGroup.premise(self, cluster), self.request.failback
+        if setting is None:
+            return premise
+        vmids = (resource.vmid for resource in cluster.ha.resources.value.values() if resource.group == self.group)
+        return replace(premise, failback=FailbackRecord.for_change(cluster, vmids, is_off=not setting))
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,6 +27,7 @@ from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.features.guests.backup.other_site import require_not_held
 from pvefleet.features.guests.listing import match_guests
 from pvefleet.features.guests.needs import needs_from_config
+from pvefleet.features.guests.owed_steps import FailbackRecord
 from pvefleet.features.guests.provider_findings import guest_stop_findings
 from pvefleet.features.guests.replicas.coverage import ha_replica_findings
 from pvefleet.features.guests.replicas.snapshot_disks import jobs_of
@@ -64,6 +65,7 @@ class Premise:
     guests: tuple[ResourceChange, ...]
     rules: tuple[RuleChange, ...] = ()
     promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
+    failback: FailbackRecord = field(default=FailbackRecord(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -290,6 +292,18 @@ class SetGuests(_ManageGuests):
         if before is None:
             raise not_an_ha_resource(guest.vmid)
         return _updated_settings(before, self.state, self.options)
+
+    def premise(self, cluster: Cluster) -> Premise:
+        premise, setting = _ManageGuests.premise(self, cluster), dict(self.options).get("failback")
+        if setting is None:
+            return premise
+        vmids = (guest.vmid for guest in self._selected_guests(cluster))
+        return replace(premise, failback=FailbackRecord.for_change(cluster, vmids, is_off=setting == "0"))
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        change = [step for lane in _ManageGuests.lanes(self, premise) for step in lane.steps]
+        if steps := premise.failback.around(change, premise.through):
+            yield Lane(steps)
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Also refuse a guest that already has the requested state in its settings, but is in HA state ``error``."""

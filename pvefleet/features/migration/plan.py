@@ -94,7 +94,8 @@ def migration_plan(
     nodes = [destination(cluster, name, mode, accepted=accepted, storage_map=storage_map) for name in names]
     if is_failback and selector == ALL_GUESTS:
         disabled = (vmid for vmid, job in nodes[0].jobs.items() if job.disabled)
-        chosen &= {*disabled, *(guest.vmid for guest in moved_guests(cluster, to) if guest.fails_back)}
+        homes = {guest.vmid: guest.home for guest in moved_guests(cluster) if guest.fails_back}
+        chosen &= {vmid for vmid in (*disabled, *homes) if homes.get(vmid, to) == to}
     migrations: list[Migration] = []
     ha_targets: dict[str, str] = {}
     staying: list[NotMoved] = []

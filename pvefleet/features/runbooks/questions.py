@@ -15,10 +15,10 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.features.runbooks.filled import Condition
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.ha.failback import failback_enabled
 from pvefleet.model.ha.state import HaModel
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.quorum.votes import votes_left
-from pvefleet.model.replicas.unreplicated import failback_enabled
 from pvefleet.model.services import ServiceState
 
 _SERVICE_STATES = {

@@ -27,6 +27,7 @@ from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.guests.owed import held_guests, left_volumes
+from pvefleet.model.ha.failback import failback_enabled, failback_group
 from pvefleet.model.ha.rule_conflicts import kept_together
 from pvefleet.model.ha.rules import all_constraints
 from pvefleet.model.nodes.releases import pve_release
@@ -34,8 +35,6 @@ from pvefleet.model.replicas.jobs import DEFAULT_SCHEDULE, effective_target, sch
 from pvefleet.model.replicas.unreplicated import (
     displaced_guests,
     endangered_by_rejoin,
-    failback_enabled,
-    failback_group,
 )
 
 _DISK_KEY = re.compile(r"(?:ide|sata|scsi|virtio)[0-9]+|rootfs")

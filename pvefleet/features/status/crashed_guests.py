@@ -12,6 +12,7 @@ from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests import owed
+from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.runs.last_shutdown import pending_start_findings
 
 
@@ -23,8 +24,9 @@ def crashed_guest_findings(cluster: Cluster) -> Iterator[Finding]:
         return
     from pvefleet.features.guest_power.was_running import choose_guests
 
-    chosen = set(choose_guests(cluster, "", crashed).vmids) - owed.owed_guests(cluster).or_else({}).keys()
+    choice, has_entry = choose_guests(cluster, "", crashed), owed.owed_guests(cluster).or_else({}).keys()
     for node in crashed:
+        chosen = (set(choice.vmids) | _sampled_as_running(cluster, node)) - has_entry
         guests = (guest for guest in cluster.guests if guest.node == node and guest.vmid in chosen)
         vmids = [guest.vmid for guest in guests if guest.starts_at_boot.is_no and guest.ha_managed.is_no]
         if vmids := [vmid for vmid in vmids if not owed.was_handled_since_boot(cluster, vmid, cluster.machines[node])]:
@@ -32,3 +34,12 @@ def crashed_guest_findings(cluster: Cluster) -> Iterator[Finding]:
                 f"{format_vmids(vmids)} on {node} {'has' if len(vmids) == 1 else 'have'} been down since its crash"
             )
             yield DOWN_SINCE_CRASH.finding(node, message, affected=vmids, vmids=selector_for(vmids))
+
+
+def _sampled_as_running(cluster: Cluster, name: str) -> set[int]:
+    """Return the stopped guests that were running at the crash. Without the task history, they may have run since."""
+    node = cluster.node(name)
+    if not (cluster.was_polled(lambda node: node.running_before_boot) and node.task_history.is_read):
+        return set()
+    sampled = node.running_before_boot.or_else(frozenset())
+    return {guest.vmid for guest in cluster.guests if guest.vmid in sampled and guest.state is GuestState.STOPPED}

@@ -36,7 +36,12 @@ from pvefleet.features.guests.real_state_findings import (
     real_state_findings,
     stopped_ha_guest_findings,
 )
-from pvefleet.features.guests.rescue_findings import failback_findings, with_recovery_from_copy, with_start_first
+from pvefleet.features.guests.rescue_findings import (
+    failback_findings,
+    suspended_failback_findings,
+    with_recovery_from_copy,
+    with_start_first,
+)
 from pvefleet.features.guests.steps.pending_imports import endangered_guest_findings
 from pvefleet.features.ha.checks import ha_findings, ha_summary
 from pvefleet.features.replication.status import replication_findings, replication_summary
@@ -150,7 +155,7 @@ def status_findings(
     add(endangered_guest_findings)
     blocked = [_owner(finding) for finding in found if finding.code in _CAUSES[ONBOOT_START_FAILED]]
     add(lambda _: missed_onboot_findings(cluster, [int(vmid) for vmid in blocked if vmid.isdecimal()]))
-    add(owed_guest_findings, crashed_guest_findings)
+    add(owed_guest_findings, crashed_guest_findings, suspended_failback_findings)
     add(leftover_test_findings, kernel_findings, agent_findings, last_seen_findings)
     found = list(with_start_first(cluster, with_recovery_from_copy(cluster, found)))
     return _merge_into_failed_runs(_merge_consequences(with_start_as_fix(found)), stopped_runs_by_guest(cluster))

@@ -106,6 +106,12 @@ def owed_failbacks(cluster: Cluster) -> Mapping[int, str]:
     return found
 
 
+def suspended_failbacks(cluster: Cluster) -> frozenset[int]:
+    """Return the guests whose HA failback was turned off for a rescue."""
+    entries = _entries(cluster).values()
+    return frozenset(entry.vmid for entry in entries if entry.is_failback_off and not _is_gone(cluster, entry))
+
+
 def _is_away(cluster: Cluster, entry: OwedStart) -> bool:
     owner = cluster.names.in_cluster(with_advice_facts(cluster).reported_owner(entry.vmid))
     return entry.is_away(owner) and not _has_migrated(cluster, entry.vmid, since=entry.since)

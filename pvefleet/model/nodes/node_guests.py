@@ -12,7 +12,7 @@ from pvefleet.facts.backup.takeovers import TAKEOVERS, Takeover
 from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS, ConfigFile
 from pvefleet.facts.guests.held import HELD_GUESTS, HeldGuest
-from pvefleet.facts.guests.last_samples import LAST_SAMPLES, LastSample
+from pvefleet.facts.guests.last_samples import LAST_SAMPLES, RUNNING_BEFORE_BOOT, LastSample
 from pvefleet.facts.guests.listing import GUESTS, GuestProcesses, LocalGuests
 from pvefleet.facts.guests.machine_states import MACHINE_STATES, MachineStates
 from pvefleet.facts.guests.marks import GUEST_MARKS, MarkedGuest
@@ -61,6 +61,11 @@ class NodeGuests(NodeFacts):
     def last_samples(self) -> Seen[tuple[LastSample, ...]]:
         """The last statistics that the node has received of each guest in the cluster."""
         return self[LAST_SAMPLES]
+
+    @property
+    def running_before_boot(self) -> Seen[frozenset[int]]:
+        """The guests of all nodes that were running when this node went down, according to its statistics."""
+        return self[RUNNING_BEFORE_BOOT]
 
     @property
     def pending_imports(self) -> Seen[tuple[PendingImport, ...]] | None:

@@ -35,7 +35,13 @@ from pvefleet.model.ha.state import build_ha_model
 from pvefleet.model.membership import Membership
 from pvefleet.model.network.isolation import isolated_observers, with_reconnection_as_fix
 from pvefleet.model.replicas.jobs import template_vmids
-from pvefleet.model.replicas.unreplicated import begins_with_protection, is_recovery_under_way, protection_fix
+from pvefleet.model.replicas.unreplicated import (
+    begins_with_protection,
+    guests_awaiting_a_replica,
+    is_recovery_under_way,
+    protection_before_recovery,
+    protection_fix,
+)
 
 _BY_REASON = {
     UnreachableReason.HOST_KEY_CHANGED: (HOST_KEY_CHANGED, "the SSH host key of {name} differs from the trusted key"),
@@ -185,6 +191,8 @@ def _node_down_fix(facts: ClusterFacts, membership: Membership, node: NodeFacts,
     if not any(part.quorate for part in membership.partitions):
         return _CHECK_THE_NODE, _THEN_CONFIRM, FIND_CAUSE
     protection = protection_fix(facts, node.name)
+    if not begins_with_protection(protection):
+        protection = protection_before_recovery(facts, node.name) or protection
     # A node that returns to a cluster with lowered votes may overwrite /etc/pve.
     must_stay_off = bool(protection) or _is_quorum_forced(facts, membership)
     vmids = vmids - template_vmids(facts)
@@ -231,10 +239,15 @@ def _ha_recovery_fix(facts: ClusterFacts, node: str) -> Fix:
 def vmids_recovered_by_ha(facts: ClusterFacts) -> set[int] | None:
     """Return the guests that HA recovers when their node fails, or None if the HA resources were not read.
 
-    HA recovers nothing while it is disarmed. It leaves a resource that is disabled, frozen or in error where it is.
+    HA recovers nothing while it is disarmed. It leaves a resource that is disabled, frozen or in error where it is,
+    and also one that finds no node because those with its replicas are down.
     """
     ha = build_ha_model(facts)
     stuck = {sid for sid, service in ha.services.items() if service.state in ("error", "freeze")}
+    for sid, service in ha.services.items():
+        owner, vmid = service.node or "", int(sid.partition(":")[2])
+        if service.state == "recovery" and vmid in guests_awaiting_a_replica(facts, owner):
+            stuck.add(sid)
     if not ha.resources.is_read:
         return None
     if ha.manager and ha.manager.disarm and ha.manager.disarm.state == "disarmed":

@@ -6,11 +6,9 @@ configuration was moved, arrives without that state. Its job back to the old nod
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from parsers.ha_groups_cfg import HaGroup
-from parsers.ha_resources_cfg import HaResource
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.core.advice import Fix, NextStep, manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
@@ -23,7 +21,8 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.guests.ownership import owners_in, reported_guests
-from pvefleet.model.ha.possible_moves import HaMove, MoveCause, moves_when_armed
+from pvefleet.model.ha.failback import failback_commands
+from pvefleet.model.ha.possible_moves import HaMove, MoveCause, moves_when_armed, would_leave
 from pvefleet.model.ha.state import HaModel, build_ha_model, is_wanted_by_ha
 from pvefleet.model.membership import in_no_cluster, membership
 from pvefleet.model.names import node_names
@@ -178,8 +177,7 @@ def rejoin_protection_fix(facts: ClusterFacts, node: str) -> Fix:
     if _is_ha_known(facts) and (step := _step_without_runbook(guests)):
         return keep_out, step
     if _is_ha_known(facts) and not any(guest.rebalances for guest in guests):
-        # The runbook would first wait until somebody has unplugged the node.
-        return keep_out, *_disable_steps(guests), *_failback_steps(facts, guests)
+        return keep_out, *_direct_protection(facts, guests)
     runbook = TaskCall("runbook.run lost-node --set", f"node={node}")
     return keep_out, pvefleet_step("Suspend replication and HA failback with the runbook", runbook)
 
@@ -223,15 +221,44 @@ def _disable_steps(guests: Sequence[DisplacedGuest]) -> Fix:
     return (pvefleet_step(text, disable_command(jobs)),) if jobs else ()
 
 
-def _failback_steps(facts: ClusterFacts, guests: Sequence[DisplacedGuest]) -> Iterator[NextStep]:
-    ha, vmids = build_ha_model(facts), {guest.job.guest for guest in guests if guest.fails_back}
-    resources = [resource for resource in ha.resources.value.values() if resource.vmid in vmids]
-    groups = sorted({resource.group or "" for resource in resources if failback_group(ha, resource)})
-    commands = [TaskCall("ha.set-group", group) for group in groups]
-    if others := [str(resource.vmid) for resource in resources if not failback_group(ha, resource)]:
-        commands.append(TaskCall("ha.set", ",".join(others)))
-    for command in commands:
-        yield pvefleet_step("Turn HA failback off until the data is salvaged", command.plus("--failback", "no"))
+def _failback_steps(facts: ClusterFacts, vmids: Collection[int]) -> Iterator[NextStep]:
+    for command in failback_commands(build_ha_model(facts), vmids, "no"):
+        yield pvefleet_step("Turn HA failback off until the data is salvaged", command)
+
+
+def _direct_protection(facts: ClusterFacts, guests: Sequence[DisplacedGuest]) -> Fix:
+    """The runbook would first wait until the node is unplugged, and would stop at a guest that it cannot recover."""
+    return *_disable_steps(guests), *_failback_steps(facts, {guest.job.guest for guest in guests if guest.fails_back})
+
+
+def protection_before_recovery(facts: ClusterFacts, node: str) -> Fix:
+    """Return the steps that protect the data on *node* of the HA guests whose replicas are all on missing nodes.
+
+    HA recovers such a guest as soon as one of those nodes is back, and the operator may power *node* on next.
+    """
+    facts = with_advice_facts(facts)
+    ha, waiting = build_ha_model(facts), guests_awaiting_a_replica(facts, node)
+    jobs = [job for job in _jobs_and_owners(facts)[0] if job.guest in waiting]
+    names, enabled = node_names(facts), [job.id for job in jobs if not job.disabled]
+    targets = ((job.guest, names.in_inventory(name)) for job in jobs for name in (job.source, job.target) if name)
+    returning = {vmid for vmid, target in targets if target != node and would_leave(ha, vmid, target)}
+    disable = (pvefleet_step("Disable the replication", disable_command(enabled)),) if enabled else ()
+    if not (steps := (*disable, *_failback_steps(facts, returning))):
+        return ()
+    return remark("If HA recovers a guest before {subject} is back, its return overwrites unreplicated data"), *steps
+
+
+def guests_awaiting_a_replica(facts: ClusterFacts, node: str) -> frozenset[int]:
+    """Return the replicated HA guests of the dead *node* that have no job to a node in the quorate partition."""
+    facts = with_advice_facts(facts)
+    jobs, owners = _jobs_and_owners(facts)
+    resources = build_ha_model(facts).resources.or_else({}).values()
+    managed = {resource.vmid for resource in resources if is_wanted_by_ha(resource)}
+    own = [job for job in jobs if job.guest in managed and owners.get(job.guest) == node and not job.remove_job]
+    names = node_names(facts)
+    present = [names.in_cluster(other.name) for other in facts.nodes if not is_down(facts, other.name)]
+    covered = {job.guest for job in own for name in present if _leads_to(job, names.in_cluster(node), name)}
+    return frozenset(job.guest for job in own) - covered
 
 
 def _owns_guests(facts: ClusterFacts, node: str) -> bool:
@@ -258,9 +285,11 @@ def protection_fix(facts: ClusterFacts, node: str) -> Fix:
     guests = endangered_by_power_on(facts).get(node, ())
     if not any(guest.confirmed for guest in guests):
         return _CHECK_BEFORE_POWER_ON if is_power_on_unchecked(facts, node) else ()
+    alternative = replace(POWER_ON_OVERWRITES_DATA.fix[-1], text="follow the whole recovery", condition="Alternatively")
     if any(guest.fails_back for guest in guests) and _owns_guests(facts, node):
-        # The runbook would first recover those guests, and stop there if it cannot.
-        return POWER_ON_OVERWRITES_DATA.fix[0], *_disable_steps(guests), *_failback_steps(facts, guests)
+        return POWER_ON_OVERWRITES_DATA.fix[0], *_direct_protection(facts, guests)
+    if any(guest.fails_back for guest in guests) and not any(guest.rebalances for guest in guests):
+        return POWER_ON_OVERWRITES_DATA.fix[0], *_direct_protection(facts, guests), alternative
     step = _step_without_runbook(guests)
     if step is None:
         return POWER_ON_OVERWRITES_DATA.fix
@@ -274,7 +303,7 @@ def protection_fix(facts: ClusterFacts, node: str) -> Fix:
         manual_step(f"Keep {{subject}} powered off until the jobs {until}"),
         step,
         *(() if _is_ha_known(facts) else (_CHECK_FAILBACK,)),
-        replace(POWER_ON_OVERWRITES_DATA.fix[-1], text="follow the whole recovery", condition="Alternatively"),
+        alternative,
     )
 
 
@@ -324,20 +353,6 @@ def overwrite_cause(guest: DisplacedGuest) -> str:
     if guest.rebalances:
         causes.append("HA's load balancer may migrate the guest back, which replicates even with a disabled job")
     return f"guest {guest.job.guest} is now on {guest.owner}: {', and '.join(causes)}"
-
-
-def failback_group(ha: HaModel, resource: HaResource) -> HaGroup | None:
-    """Return the HA group whose ``nofailback`` setting applies to the resource, if there is one."""
-    return ha.groups.or_else({}).get(resource.group or "")
-
-
-def failback_enabled(ha: HaModel, resource: HaResource) -> bool:
-    """Whether HA may migrate the resource when a preferred node returns."""
-    if resource.state == "ignored":
-        return False
-    if group := failback_group(ha, resource):
-        return not group.nofailback
-    return ha.all_support_rules is not False and resource.failback is not False
 
 
 def _jobs_and_owners(facts: ClusterFacts) -> tuple[tuple[ReplicationJob, ...], Mapping[int, str]]:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts.guests.last_samples import LAST_SAMPLES, LastSample
+from pvefleet.facts.guests.last_samples import LAST_SAMPLES, RUNNING_BEFORE_BOOT
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.section import PollAnswers
 from pvefleet.facts.sources import Answer, ParseCache
@@ -62,13 +62,14 @@ class Node:
         updates = [f"UPDATE {file} {START + second}:{values}" for second in range(first, last + 1, 10)]
         self.ask(*updates, *[f"FLUSH {file}"] * flush)
 
-    def read(self, *, slowdown: int = 100) -> Seen[tuple[LastSample, ...]]:
-        (source,) = LAST_SAMPLES.sources
+    def read(self, section=LAST_SAMPLES, *, slowdown: int = 100) -> Seen:
+        (source,) = section.sources
         shell = source.shell.replace("/var/lib/rrdcached/db", str(self.directory))
+        shell = shell.replace("/proc/stat", f"{self.directory}/stat")
         shell = shell.replace("/var/run/rrdcached.sock", f"{self.directory}/socket")
         assert "/var/" not in shell
         answers = run_sources(replace(source, shell=f"slowdown={slowdown}\n{shell}", seconds=HANG_TIMEOUT_SECONDS))
-        return LAST_SAMPLES.parse(PollAnswers.from_answers(answers, frozenset(), ParseCache()))
+        return section.parse(PollAnswers.from_answers(answers, frozenset(), ParseCache()))
 
     def states(self) -> list[tuple[int, int, int | None]]:
         """Return each sample with its times in seconds after START."""
@@ -137,6 +138,21 @@ def test_stopped_time_starts_again_after_a_gap_such_as_a_reboot(node: Node, flus
     node.send(100, STOPPED, 3000, 3200, flush=flush)
 
     assert node.states() == [(100, 3200, since)]
+
+
+@pytest.mark.parametrize("layout", _LAYOUTS)
+@pytest.mark.parametrize(("outage", "flush"), [(150, True), (150, False), (4 * 3600, True), (20 * 3600, True)])
+def test_state_before_the_boot_is_that_of_the_last_sample_before_the_outage(node, layout, outage, flush) -> None:
+    crash, boot = 7200, 7200 + outage
+    node.send(100, RUNNING, 0, crash, layout, flush=flush)
+    node.send(101, RUNNING, 0, 3000, layout)
+    node.send(101, STOPPED, 3010, crash, layout, flush=flush)
+    for vmid in (100, 101):
+        node.send(vmid, STOPPED, boot + 30, boot + 300, layout, flush=flush)
+    node.send(102, RUNNING, boot + 30, boot + 300, layout, flush=flush)
+    (node.directory / "stat").write_text(f"cpu 1 2\nbtime {START + boot}\n")
+
+    assert node.read(RUNNING_BEFORE_BOOT).value == {100}
 
 
 def test_upgraded_node_reports_both_files_of_a_guest(node: Node) -> None:

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.known_faults import known_fault
 from tests.walk.site import Guest, Site
 
 pytestmark = pytest.mark.slow
 
 HOME, PEER, REFUGE = "pve03", "pve01", "pve02"
+LOST_NODE = f"pvefleet runbook.run lost-node --set node={HOME}"
 
 
 @contextmanager
@@ -29,8 +29,8 @@ def failed_home(directory: Path, *, bmc: bool = False) -> Iterator[Site]:
 
 
 def follow_to_the_repair(site: Site) -> str:
-    """Follow the status into the runbook, which the operator leaves at the repair. Return the resume command."""
-    assert site.turn() == "manual"
+    """Follow the runbook, which the operator leaves at the repair. Return the resume command."""
+    assert site.turn(LOST_NODE) == "manual"
     assert f"paused: Repair {HOME}" in site.screen_text, screens(site)
     assert (has_failback(site), disabled_jobs(site)) == (False, ["100-0"])
     return re.findall(r"\S+ run\.resume \S+", site.last)[0]
@@ -69,7 +69,7 @@ def test_operator_does_not_confirm_that_a_node_is_unplugged_without_knowing_it(t
     with failed_home(tmp_path) as site:
         site.off.clear()
 
-        assert site.turn() == "manual"
+        assert site.turn(LOST_NODE) == "manual"
 
         assert f"paused: Unplug {HOME}" in site.screen_text, screens(site)
         assert "marked as done" not in screens(site)
@@ -88,13 +88,12 @@ def test_lost_node_can_be_resumed_after_the_status_has_brought_the_guest_home(tm
         assert has_failback(site)
 
 
-@known_fault("the status knows neither a paused runbook nor a suspended failback")
-def test_status_is_not_ok_while_a_paused_runbook_keeps_failback_off(tmp_path: Path) -> None:
+def test_status_leads_to_the_failback_that_a_paused_runbook_has_turned_off(tmp_path: Path) -> None:
     with failed_home(tmp_path) as site:
         follow_to_the_repair(site)
         site.come_back(HOME)
 
-        assert site.turn() != "ok" or has_failback(site)
+        assert (site.turn(), has_failback(site)) == ("ok", True)
 
 
 @pytest.mark.parametrize("command", ["zfs rename", "pvesr enable"])

@@ -21,3 +21,6 @@ def last_samples_answer(at: float, stopped_seconds: Mapping[int, int | None]) ->
 class GuestStatistics:
     def _last_samples(self, node: WorldNode) -> Answer:
         return 0, "", ""
+
+    def _running_before_boot(self, node: WorldNode) -> Answer:
+        return 0, "", ""
