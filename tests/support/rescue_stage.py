@@ -30,6 +30,14 @@ def world_with_ha_guest() -> World:
     return world
 
 
+def suspend_failback(world: World) -> None:
+    """Let a rescue have left the HA failback of VM 103 off."""
+    entry = {"by": "ha.set", "event": "", "since": int(NOW) - 600, "reason": "", "identity": {}, "start": False}
+    guests = {103: entry | {"is_failback_off": True}}
+    world.shared.files[owed_program.RECORD] = json.dumps({"format": 1, "guests": guests})
+    world.ha.resources = world.ha.resources.replace("vm: 103\n", "vm: 103\n\tfailback 0\n")
+
+
 def world_with_replicated_ha_guest() -> World:
     """Return a cluster in which the HA guest 103 on pve03 has just been replicated to pve02."""
     world = World(3)

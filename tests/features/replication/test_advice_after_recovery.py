@@ -46,13 +46,14 @@ def test_status_advises_running_only_the_job_to_the_surviving_node_after_job_rev
     ]
 
 
-def test_disabling_replication_is_not_advised_first_if_ha_would_move_the_guest_back() -> None:
+def test_disabling_replication_is_not_the_whole_advice_if_ha_would_move_the_guest_back() -> None:
     world = cluster_after_recovery(jobs_reversed=True)
     world.node_affinity("home", "vm:105", "pve03:2,pve01:1")
 
     down, *_ = cluster_status(fleet_of(world)).findings
 
-    assert (down.code, down.commands[0]) == ("NOD-E-0001", LOST_NODE)
+    protection = (f"{PROGRAM} replication.disable 105-0", f"{PROGRAM} ha.set 105 --failback no")
+    assert (down.code, down.commands[:3]) == ("NOD-E-0001", (*protection, LOST_NODE))
     assert "power it on" not in down.fix
 
 

@@ -159,6 +159,7 @@ CASES = (
     Case(
         "FOV-I-0042", recovery_findings, rescue_stage.world_with_replicated_ha_guest, rescue_stage.record_recovery_by_ha
     ),
+    Case("FOV-W-0043", full_status_findings, rescue_stage.world_with_ha_guest, rescue_stage.suspend_failback),
     Case("HLD-W-0004", crash_findings, owed_stage.make_plain_world, rescue_stage.crash_with_running_guest),
     Case("HLD-W-0003", full_status_findings, owed_stage.make_plain_world, owed_stage.delete_held_guest),
 )
