@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from pvefleet.core.advice import Fix, NextStep, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
@@ -47,7 +48,7 @@ from pvefleet.model.nodes.references import REPLICATION_CFG, find_node_reference
 from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.quorum.departure import left_membership_at
 from pvefleet.model.replicas.jobs import cluster_time
-from pvefleet.model.replicas.unreplicated import wait_for_recovery
+from pvefleet.model.replicas.unreplicated import is_down, wait_for_recovery
 
 _SAME_TIME_SECONDS = 60
 """Replicas whose times differ by at most this many seconds count as being from the same point in time."""
@@ -77,6 +78,9 @@ PER_GUEST_CODES = frozenset(
         REPLICA_IN_UNAVAILABLE_POOL,
         REPLICA_OF_UNKNOWN_GUEST,
     }
+)
+_WAIT_FOR_CRM = pvefleet_step(
+    "Another node becomes the CRM master within about two minutes", TaskCall("cluster.status --watch 10")
 )
 
 
@@ -135,11 +139,22 @@ def failover_findings(cluster: Cluster, options: FailoverOptions) -> Iterator[Fi
         for risk in guest.risks:
             kind, message = kind_by_code(risk.code), f"cannot fail over guest {guest.vmid}: {risk.why}"
             fix = (BACKUP_IS_NEWER.fix[0], kind.fix[-1]) if guest.has_no_replica else ()
+            if kind == HA_NOT_RECOVERING and _is_crm_master_down(cluster):
+                fix = (
+                    _WAIT_FOR_CRM,
+                    replace(kind.fix[0], text="check why", condition="If HA does not act"),
+                    kind.fix[-1],
+                )
             yield kind.finding(str(guest.vmid), message, fix=fix, lost=name)
     yield from host_tuning_findings(cluster, {guest.vmid: guest.target for guest in decision.going})
     yield from _isolation_findings(cluster, options, decision)
     yield from _replica_age_findings(decision, name)
     yield from _mentions(cluster, name)
+
+
+def _is_crm_master_down(cluster: Cluster) -> bool:
+    manager = cluster.ha.manager
+    return bool(manager and manager.master_node and not manager.disarm and is_down(cluster, manager.master_node))
 
 
 def is_futile(cluster: Cluster, options: FailoverOptions) -> bool:

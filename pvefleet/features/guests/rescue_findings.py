@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from parsers.replication_cfg import ReplicationJob
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.failover import UNREPLICATED_DATA
@@ -33,6 +34,7 @@ from pvefleet.model.copies.old_volumes import old_volumes
 from pvefleet.model.guests.owed import suspended_failbacks
 from pvefleet.model.ha.failback import failback_commands, failback_enabled
 from pvefleet.model.replicas.jobs import effective_target
+from pvefleet.model.replicas.target_only import target_only_data
 from pvefleet.model.replicas.unreplicated import begins_with_protection, protection_fix
 
 
@@ -100,11 +102,29 @@ def _way_back(guests: Sequence[RescuedGuest]) -> Fix:
 
 def advice_for_jobs(cluster: Cluster) -> Mapping[str, Fix]:
     """Return the way back for each job that replicates a rescued guest to its returned node, by job ID."""
-    view, found = cluster.replication, {}
+    view, found = cluster.replication, _advice_for_unrelated_replicas(cluster)
     for finding in (found for found in failback_findings(cluster) if found.code != RECOVERED_DATA_OVERWRITTEN):
         for job in (job for vmid in finding.affected for job in view.jobs_of(int(vmid))):
             if effective_target(view, job) == finding.subject:
                 found[job.id] = tuple(step for step in finding.advice if not step.condition)
+    return found
+
+
+def _advice_for_unrelated_replicas(cluster: Cluster) -> dict[str, Fix]:
+    """Return the salvage for each disabled job whose replica is from before its guest's restore or rollback."""
+    cluster, by_target = with_advice_facts(cluster), dict[str, list[ReplicationJob]]()
+    view = cluster.replication
+    for job in (job for job in view.jobs if job.disabled and _were_copies_read(cluster)):
+        target = effective_target(view, job)
+        data = target_only_data(cluster, job.id, source=view.node_of(job.guest), target=target) or ()
+        snapshots = (name for volume in data if volume.unrelated for name in volume.snapshots)
+        if any(name.startswith(f"__replicate_{job.guest}-") for name in snapshots):
+            by_target.setdefault(target, []).append(job)
+    found: dict[str, Fix] = {}
+    for target, jobs in by_target.items():
+        salvage = salvage_command(target).plus("--guests", selector_for([job.guest for job in jobs]))
+        fix = (pvefleet_step(f"Set the replica on {target} aside, because the job cannot continue it", salvage),)
+        found |= dict.fromkeys((job.id for job in jobs), fix)
     return found
 
 

@@ -90,6 +90,10 @@ _WAIT_FOR_RUN = (
     replace(_RUN_IN_PROGRESS[-1], text="show its log", condition="If it takes long"),
 )
 _BOOT_SECONDS = 60
+_FIRST_ROUND_SECONDS = 180
+_WAIT_FOR_SCHEDULER = (
+    pvefleet_step("The source node has just booted. Wait for its scheduler", TaskCall("cluster.status --watch 10")),
+)
 _RUN_AGAIN = pvefleet_step("Then run the job", TaskCall("replication.run {subject}"))
 _RUN_NOW = replace(_RUN_AGAIN, text="Run the job again")
 _RUN_WITH_CHECK = replace(_RUN_AGAIN, text="Run the job; its plan first checks the volumes on the target")
@@ -209,7 +213,7 @@ def job_findings(
     # The missing disks already explain why these guests' jobs fail or have not run yet.
     rows = [row for row in rows if row.guest not in lost]
     yield from _failure_findings(cluster, view, rows)
-    yield from _overdue_findings(view, rows)
+    yield from _overdue_findings(cluster, view, rows)
     moved = {job.id for job in view.jobs if job.source not in (None, view.node_of(job.guest))}
     for row in rows:
         # A job that is about to be reversed has no state yet. configuration_findings() advises disabling it.
@@ -341,7 +345,7 @@ def _last_sync(row: JobRow) -> str:
         return row.last_sync or "unknown"
 
 
-def _overdue_findings(view: ReplicationView, rows: Sequence[JobRow]) -> Iterator[Finding]:
+def _overdue_findings(cluster: Cluster, view: ReplicationView, rows: Sequence[JobRow]) -> Iterator[Finding]:
     live: dict[str, list[JobRow]] = defaultdict(list)
     for row in rows:
         if row.source is not None and row.state in (JobState.OK, JobState.LATE, JobState.FAILING):
@@ -351,17 +355,19 @@ def _overdue_findings(view: ReplicationView, rows: Sequence[JobRow]) -> Iterator
         owner = view.owners.get(source)
         if not late or (owner and owner.quorate is False):
             continue
+        machine = cluster.machines.get(source)
+        fix = _WAIT_FOR_SCHEDULER if machine and machine.uptime < _FIRST_ROUND_SECONDS else ()
         if len(late) == len(jobs) > 1:
             evidence = [f"{row.job} to {row.target}: {_age(row)}" for row in late]
             message = f"all {len(late)} replication jobs of {source} are overdue"
-            yield REPLICATION_STALLED.finding(source, message, evidence)
+            yield REPLICATION_STALLED.finding(source, message, evidence, fix=fix)
             continue
         for row in late:
             evidence = [f"schedule {row.schedule}: {row.meaning}", f"last successful run: {_last_sync(row)}"]
             if row.running:
                 evidence.append("a run is in progress")
             message = f"replication job {row.job} from {source} to {row.target} is overdue: {_age(row)}"
-            yield REPLICATION_OVERDUE.finding(row.job, message, evidence, node=source)
+            yield REPLICATION_OVERDUE.finding(row.job, message, evidence, fix=fix, node=source)
 
 
 def _unknown_state_findings(view: ReplicationView, rows: Sequence[JobRow]) -> Iterator[Finding]:

@@ -110,6 +110,24 @@ def _is_dead_node_with(finding: Finding, task: str) -> bool:
     return finding.code == node.NODE_DOWN and _first_task(finding) == task
 
 
+def _repairs_and_rescues(problems: Sequence[Finding]) -> tuple[list[Finding], list[Finding]]:
+    """Return the dead nodes that only await their repair, and the findings that go first; no nodes without those.
+
+    If the guests of a dead node are owed their start, a failover has already left them there.
+    """
+    dead = {finding.subject for finding in problems if finding.code == node.NODE_DOWN}
+    tried = dead & {finding.subject for finding in problems if finding.code == held_guests.START_OWED}
+    repairs = [
+        finding
+        for finding in problems
+        if _is_dead_node_with(finding, "node.why")
+        or (finding.subject in tried and _first_task(finding) == "guest.failover")
+    ]
+    rescues = [found for found in problems if _first_task(found) in _RESCUE_TASKS or found.code == ha.HA_GUEST_IN_ERROR]
+    rescues = [finding for finding in rescues if finding not in repairs]
+    return (repairs if rescues else []), rescues
+
+
 def _by_urgency(findings: Sequence[Finding]) -> list[Finding]:
     """Return *findings* in the order in which their fixes are advised. Notes ask for no action, so they come last.
 
@@ -126,8 +144,7 @@ def _by_urgency(findings: Sequence[Finding]) -> list[Finding]:
     # A held guest may wait for a decision, which must not keep another guest off.
     has_start = any(finding.code == held_guests.START_OWED for finding in problems)
     of_holds = {finding.advice for finding in problems if has_start and finding.code == held_guests.GUESTS_HELD}
-    rescues = [found for found in problems if _first_task(found) in _RESCUE_TASKS or found.code == ha.HA_GUEST_IN_ERROR]
-    to_repair = [finding for finding in problems if rescues and _is_dead_node_with(finding, "node.why")]
+    to_repair, rescues = _repairs_and_rescues(problems)
     is_diverging = any(finding.code in _ALREADY_DIVERGING for finding in problems)
 
     def position(finding: Finding) -> int:

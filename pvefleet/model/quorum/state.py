@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
@@ -186,7 +187,10 @@ def _expected_votes_findings(facts: ClusterFacts, membership: Membership, subjec
         status = facts.node(part.viewers[0]).quorum.value
         if status.expected_votes != configured and not _runs_other_version(facts, part, record.conf.config_version):
             message = f"expected votes is {status.expected_votes}, but corosync.conf defines {configured} votes"
-            yield EXPECTED_VOTES_SET_MANUALLY.finding(subject, message, [f"reported by {', '.join(part.viewers)}"])
+            restore = replace(EXPECTED_VOTES_SET_MANUALLY.fix[-1], text="Restore expected votes", condition="")
+            fix = (restore,) if len(part.viewers) == len(membership.peers) else ()
+            evidence = [f"reported by {', '.join(part.viewers)}"]
+            yield EXPECTED_VOTES_SET_MANUALLY.finding(subject, message, evidence, fix=fix)
 
 
 def _runs_other_version(facts: ClusterFacts, part: Partition, version: int | None) -> bool:

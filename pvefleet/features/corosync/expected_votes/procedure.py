@@ -33,6 +33,7 @@ from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.quorum.timers import cluster_timers
+from pvefleet.model.replicas.unreplicated import endangered_by_power_on
 
 _COMMAND_SECONDS = 10.0
 _LOCK_SECONDS = 60
@@ -197,8 +198,11 @@ class SetExpectedVotes(Procedure[Premise]):
                 TaskCall("cluster.qdevice-status"),
             )
         if outcome.done and outcome.observe:
-            guests = rescue.rescued_guests(outcome.observe(rescue.READS)).values()
-            yield from run_next(rescue.next_command(guests))
+            cluster = outcome.observe(rescue.READS | {HA})
+            # The status protects the data of the missing nodes before it advises a failover.
+            is_endangered = any(endangered_by_power_on(cluster).values())
+            guests = rescue.rescued_guests(cluster).values()
+            yield from run_next(TaskCall("cluster.status") if is_endangered else rescue.next_command(guests))
 
 
 @dataclass(frozen=True, slots=True)
