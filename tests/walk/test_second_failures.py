@@ -278,3 +278,53 @@ def test_a_container_that_a_failed_failback_has_stopped_is_owed_its_start(tmp_pa
         assert site.last.endswith(" guest.start 100")
         site.type(STATUS)
         assert f"guest 100 on {owner} should be running" in text(site)
+
+
+def test_without_quorum_the_status_warns_of_the_node_whose_return_overwrites_data(tmp_path):
+    with cluster(tmp_path, Guest(100, "replica", is_ha=True), ["pve01"]) as site:
+        site.die("pve03")
+        site.die("pve02", 10.0)
+        site.type(STATUS)
+        assert "The return of pve03 may overwrite the unreplicated data of guest 100" in text(site)
+        assert "The return of pve02" not in text(site)
+
+
+def test_a_guest_is_protected_before_ha_can_recover_it_from_the_second_dead_node(tmp_path):
+    site = Site(tmp_path)
+    with site.running():
+        site.add(Guest(100, "replica", is_ha=True), "pve03", ["pve01"], prefers_home=True)
+        site.wait(100.0)
+        site.cut("pve01")
+        site.die("pve03")
+        site.turn()
+        site.come_back("pve01", 400.0)
+        assert site.model.nodes_running(100) == ["pve01"]
+        site.come_back("pve03")
+
+        assert site.turn() == "ok"
+        assert (site.faults, site.ledger.unreported, site.forgotten()) == ([], {}, [])
+        assert "failback 0" not in site.model.ha.resources
+
+
+def test_an_ha_guest_whose_nodes_are_all_dead_is_restored_and_returns_home(tmp_path):
+    with cluster(tmp_path, Guest(100, "replica", is_ha=True), ["pve01"], backup=True) as site:
+        site.cut("pve01")
+        site.die("pve03")
+        site.turn()
+        site.wait(300.0)
+        site.turn()
+        assert site.model.nodes_running(100) == ["pve02"]
+        site.come_back("pve01")
+        site.come_back("pve03")
+
+        assert site.turn() == "ok"
+        assert (site.model.nodes_running(100), site.faults, site.forgotten()) == (["pve03"], [], [])
+
+
+def test_without_the_agent_a_guest_that_a_crash_has_stopped_is_reported(tmp_path):
+    with cluster(tmp_path, Guest(100, "nothing")) as site:
+        site.add(Guest(101, "nothing", should_run=False), "pve03")
+        site.die("pve03", 30.0)
+        site.come_back("pve03")
+        site.type(STATUS)
+        assert "guest 100 on pve03 has been down since its crash" in text(site)

@@ -25,7 +25,12 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import Seen
 from pvefleet.model.advice.common_cause import DEAD_NETWORK, FILE_FAULTS
 from pvefleet.model.advice.prerequisites import missing_nodes, power_on_caution
-from pvefleet.model.replicas.unreplicated import endangered_by_rejoin, is_return_unchecked, rejoin_protection_fix
+from pvefleet.model.replicas.unreplicated import (
+    caution_without_quorum,
+    endangered_by_rejoin,
+    is_return_unchecked,
+    rejoin_protection_fix,
+)
 
 BRING_A_NODE_BACK = (
     *(guest_restore.NODE_BACKUPS_UNLISTED, ha.RULE_WITHOUT_NODE, qdevice.OFFLINE_NODE_BLOCKS_QDEVICE),
@@ -52,6 +57,8 @@ def with_caution(facts: ClusterFacts, finding: Finding) -> Finding:
     if finding.code in BRING_A_NODE_BACK:
         missing = missing_nodes(facts)
         caution = power_on_caution(facts, [finding.subject] if finding.subject in missing else missing)
+    elif finding.code == quorum.QUORUM_LOST:
+        caution = tuple(caution_without_quorum(facts))
     elif finding.code in _RISKS and (node := facts.responding_node(finding.subject)) and node.for_advice is not None:
         need, risk = _RISKS[finding.code]
         caution = () if _was_read(node, need) else (remark(f"It was not checked {risk}"),)

@@ -113,17 +113,15 @@ def _is_dead_node_with(finding: Finding, task: str) -> bool:
 def _repairs_and_rescues(problems: Sequence[Finding]) -> tuple[list[Finding], list[Finding]]:
     """Return the dead nodes that only await their repair, and the findings that go first; no nodes without those.
 
-    If the guests of a dead node are owed their start, a failover has already left them there.
+    If the guests of a dead node are owed their start, a failover has probably left them there.
     """
     dead = {finding.subject for finding in problems if finding.code == node.NODE_DOWN}
     tried = dead & {finding.subject for finding in problems if finding.code == held_guests.START_OWED}
-    repairs = [
-        finding
-        for finding in problems
-        if _is_dead_node_with(finding, "node.why")
-        or (finding.subject in tried and _first_task(finding) == "guest.failover")
-    ]
-    rescues = [found for found in problems if _first_task(found) in _RESCUE_TASKS or found.code == ha.HA_GUEST_IN_ERROR]
+    failovers = [found for found in problems if found.subject in tried and _first_task(found) == "guest.failover"]
+    repairs = [*failovers, *(finding for finding in problems if _is_dead_node_with(finding, "node.why"))]
+    # A salvage starts no guest, and may have to wait for the failover.
+    tasks = _RESCUE_TASKS - {"guest.salvage"} if failovers else _RESCUE_TASKS
+    rescues = [found for found in problems if _first_task(found) in tasks or found.code == ha.HA_GUEST_IN_ERROR]
     rescues = [finding for finding in rescues if finding not in repairs]
     return (repairs if rescues else []), rescues
 

@@ -317,6 +317,23 @@ def begins_with_protection(fix: Fix) -> bool:
     return first.task == "replication.disable" or first.arguments[:2] == ("runbook.run", "lost-node")
 
 
+def caution_without_quorum(facts: ClusterFacts) -> Iterator[NextStep]:
+    """Warn of each dead node to which a job has only failed from its present source. Its protection needs quorum."""
+    facts = with_advice_facts(facts)
+    sources = [source for source in facts.responding_nodes if source.has(REPLICATION)]
+    states = [state for source in sources for state in source[REPLICATION].states.or_else(())]
+    for node in (node.name for node in facts.nodes if is_down(facts, node.name)):
+        target = node_names(facts).in_cluster(node)
+        if vmids := {
+            state.guest for state in states if state.target == target and state.fail_count and not state.last_sync
+        }:
+            guests = f"{'guest' if len(vmids) == 1 else 'guests'} {listed(sorted(vmids))}"
+            yield remark(
+                f"The return of {node} may overwrite the unreplicated data of {guests}. If you can, restore quorum "
+                f"without {node}, and protect that data first"
+            )
+
+
 def is_power_on_unchecked(facts: ClusterFacts, node: str) -> bool:
     """Check that *node* is missing from a quorate cluster, and that *facts* cannot tell what its return overwrites."""
     return is_return_unchecked(facts, node, endangered_by_power_on(facts).get(node))
