@@ -297,6 +297,7 @@ def test_a_guest_is_protected_before_ha_can_recover_it_from_the_second_dead_node
         site.cut("pve01")
         site.die("pve03")
         site.turn()
+        assert not any("finished with errors" in line for line in site.log)
         site.come_back("pve01", 400.0)
         assert site.model.nodes_running(100) == ["pve01"]
         site.come_back("pve03")

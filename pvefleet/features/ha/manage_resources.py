@@ -136,11 +136,12 @@ class _ManageGuests(Procedure[Premise]):
         A guest whose state is unknown, such as one on a dead node, is verified only if HA is to start it.
         """
         states = {change.sid: change.after.state for change in changes if change.after}
+        were_started = {change.sid for change in changes if change.before and change.before.state == STARTED}
         for guest in self._selected_guests(cluster):
             state = states.get(sid_of(guest))
             if state == IGNORED:
                 yield from guest_state.promise_unchanged([guest])
-            elif state == STARTED or (state and guest.state in _RUN_STATE):
+            elif (state == STARTED and sid_of(guest) not in were_started) or (state and guest.state in _RUN_STATE):
                 yield GuestPromise(guest.vmid, guest.type, running=state == STARTED)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:

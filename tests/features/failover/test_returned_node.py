@@ -353,7 +353,7 @@ def test_the_old_disk_of_a_guest_that_was_restored_under_another_volume_name_is_
     bring_back_pve02(stage)
     operator.type("fab replication.enable 100-0 --plan")
     assert operator.last.refusals == ("JOB-E-0005:100-0",)
-    assert operator.type("fab cluster.status") == SALVAGE
+    assert operator.type("fab cluster.status") == "fab guest.salvage pve02"
 
     operator.type("fab guest.salvage pve02")
 

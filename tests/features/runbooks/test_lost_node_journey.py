@@ -30,7 +30,7 @@ def failed_home(directory: Path, *, bmc: bool = False) -> Iterator[Site]:
 
 def follow_to_the_repair(site: Site) -> str:
     """Follow the runbook, which the operator leaves at the repair. Return the resume command."""
-    assert site.turn(LOST_NODE) == "manual"
+    assert site.type(LOST_NODE) == 20
     assert f"paused: Repair {HOME}" in site.screen_text, screens(site)
     assert (has_failback(site), disabled_jobs(site)) == (False, ["100-0"])
     return re.findall(r"\S+ run\.resume \S+", site.last)[0]
@@ -69,7 +69,7 @@ def test_operator_does_not_confirm_that_a_node_is_unplugged_without_knowing_it(t
     with failed_home(tmp_path) as site:
         site.off.clear()
 
-        assert site.turn(LOST_NODE) == "manual"
+        assert site.type(LOST_NODE) == 20
 
         assert f"paused: Unplug {HOME}" in site.screen_text, screens(site)
         assert "marked as done" not in screens(site)
