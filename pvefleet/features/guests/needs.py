@@ -303,7 +303,7 @@ def _why_node_bound(volume: Volume) -> str:
         return f"{volume.key} uses the host path {volume.name}"
     if volume.excluded:
         return f"disk {volume.key} is excluded from replication (replicate=0)"
-    return f"disk {volume.key} is on local storage {volume.name.partition(':')[0]}, which is not ZFS"
+    return f"disk {volume.key} is on local storage {volume.name.partition(':')[0]}, not on ZFS"
 
 
 def _device(key: str, value: str) -> Iterator[str]:

@@ -126,7 +126,7 @@ def test_only_an_iso_image_that_stays_inserted_counts_as_removable_media(
 @pytest.mark.parametrize(
     ("line", "why"),
     [
-        ("scsi1: local-lvm:vm-100-disk-0,size=4G", "disk scsi1 is on local storage local-lvm, which is not ZFS"),
+        ("scsi1: local-lvm:vm-100-disk-0,size=4G", "disk scsi1 is on local storage local-lvm, not on ZFS"),
         ("scsi1: local-zfs:vm-100-disk-1,replicate=0", "disk scsi1 is excluded from replication (replicate=0)"),
         ("scsi1: /dev/disk/by-id/ata-x", "scsi1 uses the host path /dev/disk/by-id/ata-x"),
         ("mp0: /srv/shop,mp=/srv", "mp0 uses the host path /srv/shop"),

@@ -97,7 +97,7 @@ def test_many_ha_guests_that_are_bound_to_their_nodes_produce_a_single_finding()
     (finding,) = findings_of(world)
 
     assert finding.message == ("6 HA resources cannot start on another node: vm:200, vm:201, vm:202, vm:203 and 2 more")
-    assert finding.evidence[0] == "vm:200 vm200: disk scsi0 is on local storage local-lvm, which is not ZFS"
+    assert finding.evidence[0] == "vm:200 vm200: disk scsi0 is on local storage local-lvm, not on ZFS"
     assert finding.fix.endswith("on pve01: qm disk move 200 scsi0 nas --delete 1")
     assert fix_problem(finding) == ""
 

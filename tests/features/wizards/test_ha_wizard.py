@@ -102,7 +102,7 @@ def test_the_ha_wizard_warns_about_a_guest_that_no_other_node_can_run(tmp_path: 
         "room": False,
     }
     lost = next(loss for loss in report.losses if loss.node == "pve01")
-    assert lost.down == ("vm:104: disk scsi0 is on local storage local, which is not ZFS",)
+    assert lost.down == ("vm:104: disk scsi0 is on local storage local, not on ZFS",)
 
 
 def test_the_ha_wizard_refuses_conflicting_rules_before_it_changes_anything(tmp_path: Path) -> None:
