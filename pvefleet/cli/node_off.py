@@ -17,7 +17,7 @@ from pvefleet.cli.fleet import Fleet
 from pvefleet.cli.next_commands import with_off_statements
 from pvefleet.cli.skipped_node import skip_direct_logins
 from pvefleet.cli.views.present import present_note
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import Fix, manual_step, pvefleet_step
 from pvefleet.core.bmc import Power
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.evidence import Proof
@@ -30,6 +30,7 @@ from pvefleet.engine.planning import Planned
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import PlanReport
 from pvefleet.engine.statements import StandingStatement
+from pvefleet.facts.demand import if_polled
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.evidence.checks import (
     UNREACHABLE_BMC_CAUTION,
@@ -37,6 +38,7 @@ from pvefleet.model.evidence.checks import (
     needs_only_statement,
     needs_statement_for_bmc,
 )
+from pvefleet.model.replicas.unreplicated import wait_for_recovery
 
 
 @dataclass(slots=True)
@@ -125,7 +127,7 @@ def establish_off(fleet: Fleet, planned: Planned, accepts: Sequence[Accept], *, 
         elif node in running:
             result.powered_off += [node] if _offer_power_off(fleet, entries[node], cluster) else []
         elif may_ask:
-            result.stated[node] = _ask_for_statement(proofs[node])
+            result.stated[node] = _ask_for_statement(cluster, proofs[node])
         else:
             result.unstated.append(node)
     if result.unstated and (stated := if_off.procedure.with_statements(tuple((node, "") for node in result.unstated))):
@@ -155,7 +157,7 @@ def _outcome(planned: Planned) -> object:
     return planned.report.refusals, planned.premise
 
 
-def _ask_for_statement(proof: Proof) -> str:
+def _ask_for_statement(cluster: Cluster, proof: Proof) -> str:
     """Return how the operator knows that a node is off. Raise Refused unless the operator states that it is."""
     from pvefleet.cli.views.prompt import ask_text, ask_yes
 
@@ -167,10 +169,10 @@ def _ask_for_statement(proof: Proof) -> str:
     if is_placeholder(how):
         raise UsageError(f"{how!r} is a placeholder, not your statement; no changes were made")
     if not without_prefix(how):
-        raise Refused(
-            f"{node} is not confirmed down; no changes were made",
-            hint=f"power {node} off on site, or verify that it is off, and then repeat the command",
-        )
+        hint: Fix = (manual_step(f"power {node} off on site, or verify that it is off, and then repeat the command"),)
+        with if_polled():
+            hint += wait_for_recovery(cluster, node)
+        raise Refused(f"{node} is not confirmed down; no changes were made", hint=hint)
     return with_prefix(without_prefix(how)) if needs_statement_for_bmc(proof) else how
 
 

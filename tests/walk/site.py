@@ -39,7 +39,7 @@ class Pause(Exception):
 
 
 class OutOfReach(Exception):
-    """The last line asks the operator to switch a node off, but nobody is on site."""
+    """The last line asks the operator to switch a node off, but nobody is on site, and no line says to wait."""
 
 
 class Site(memory_backend.MemoryBackend):
@@ -293,9 +293,10 @@ class Site(memory_backend.MemoryBackend):
         return self.on_terminal(command, operator._answer)[0]
 
     def _switch_off(self, node):
-        if not self.may_switch_off:
+        if self.may_switch_off:
+            self.outages.switch_off(node)
+        elif " cluster.status --watch" not in self.last:
             raise OutOfReach
-        self.outages.switch_off(node)
 
     def turn(self, wish="", *, commands=None):
         """Follow the last lines, and return the ``ending`` of the :class:`Turn`."""

@@ -329,3 +329,35 @@ def test_without_the_agent_a_guest_that_a_crash_has_stopped_is_reported(tmp_path
         site.come_back("pve03")
         site.type(STATUS)
         assert "guest 100 on pve03 has been down since its crash" in text(site)
+
+
+def test_a_failover_without_a_statement_leads_to_the_protection_of_what_ha_recovers(tmp_path):
+    with cluster(tmp_path, Guest(100, "replica", is_ha=True), ["pve01"]) as site:
+        site.add(Guest(101, "shared"), "pve03")
+        site.isolate("pve03", 30.0, is_reachable=False)
+        assert site.type(failover("pve03")) == 3
+        assert "is not confirmed down" in text(site)
+        assert site.last.endswith(" cluster.status --watch 10")
+
+
+def test_the_failback_to_the_first_dead_node_is_suspended_while_the_second_has_the_guest(tmp_path):
+    site = Site(tmp_path)
+    with site.running():
+        site.add(Guest(100, "replica", is_ha=True), "pve03", ["pve01"], prefers_home=True)
+        site.wait(100.0)
+        site.die("pve03")
+        site.die("pve01")
+        site.turn()
+        site.come_back("pve01")
+        site.come_back("pve03")
+        assert (site.turn(), site.faults, site.ledger.unreported) == ("ok", [], {})
+
+
+def test_the_salvage_of_several_guests_advises_a_command_that_exists(tmp_path):
+    with cluster(tmp_path, Guest(100, "replica"), ["pve01"]) as site:
+        site.add(Guest(101, "replica"), "pve03", ["pve01"])
+        site.wait(100.0)
+        second_failure(site, salvage=True)
+        site.come_back("pve01")
+        assert site.type("pvefleet guest.salvage pve01") == 0
+        assert site.type(site.last.removeprefix("next: ")) == 0, site.screen_text

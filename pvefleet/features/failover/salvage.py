@@ -189,7 +189,7 @@ class Salvage(Procedure[Premise]):
         if command and command != _command(self.node, self.guests):
             return suggest(command)
         if cluster and not command and (jobs := _disabled_jobs_to(cluster, self.node, salvaged)):
-            return suggest(TaskCall("replication.enable", ",".join(jobs)))
+            return suggest(TaskCall("replication.enable", jobs[0]))
         if cluster and salvaged and not any(map(cluster.replication.jobs_of, salvaged)):
             return suggest(TaskCall("cluster.status"))
         return suggest(TaskCall("replication.status", *_guests_option(self.guests)))

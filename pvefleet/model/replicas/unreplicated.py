@@ -240,8 +240,9 @@ def protection_before_recovery(facts: ClusterFacts, node: str) -> Fix:
     ha, waiting = build_ha_model(facts), guests_awaiting_a_replica(facts, node)
     jobs = [job for job in _jobs_and_owners(facts)[0] if job.guest in waiting]
     names, enabled = node_names(facts), [job.id for job in jobs if not job.disabled]
-    targets = ((job.guest, names.in_inventory(name)) for job in jobs for name in (job.source, job.target) if name)
-    returning = {vmid for vmid, target in targets if target != node and would_leave(ha, vmid, target)}
+    # The guest may also have come from the other node, so a move in either direction may overwrite data.
+    places = ((job.guest, names.in_inventory(name)) for job in jobs for name in (job.source, job.target) if name)
+    returning = {vmid for vmid, place in places if would_leave(ha, vmid, place)}
     disable = (pvefleet_step("Disable the replication", disable_command(enabled)),) if enabled else ()
     if not (steps := (*disable, *_failback_steps(facts, returning))):
         return ()
