@@ -169,9 +169,11 @@ def _ask_for_statement(cluster: Cluster, proof: Proof) -> str:
     if is_placeholder(how):
         raise UsageError(f"{how!r} is a placeholder, not your statement; no changes were made")
     if not without_prefix(how):
-        hint: Fix = (manual_step(f"power {node} off on site, or verify that it is off, and then repeat the command"),)
+        text = f"power {node} off on site, or verify that it is off, and then repeat the command"
+        wait: Fix = ()
         with if_polled():
-            hint += wait_for_recovery(cluster, node)
+            wait = wait_for_recovery(cluster, node)
+        hint = (manual_step(text), *wait) if wait else text
         raise Refused(f"{node} is not confirmed down; no changes were made", hint=hint)
     return with_prefix(without_prefix(how)) if needs_statement_for_bmc(proof) else how
 

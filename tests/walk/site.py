@@ -293,16 +293,17 @@ class Site(memory_backend.MemoryBackend):
         return self.on_terminal(command, operator._answer)[0]
 
     def _switch_off(self, node):
-        if self.may_switch_off:
-            self.outages.switch_off(node)
-        elif " cluster.status --watch" not in self.last:
+        if not self.may_switch_off:
             raise OutOfReach
+        self.outages.switch_off(node)
 
     def turn(self, wish="", *, commands=None):
         """Follow the last lines, and return the ``ending`` of the :class:`Turn`."""
         self.budget = commands
         isolated = (node for node in self.outages.isolated if node not in self.off)
-        actions = {_ASKS_TO_POWER_OFF.format(node=node): partial(self._switch_off, node) for node in isolated}
+        # An operator who cannot reach the node still follows a last line that says to wait.
+        request = ("" if self.may_switch_off else "^(?!.* --watch).*") + _ASKS_TO_POWER_OFF
+        actions = {request.format(node=node): partial(self._switch_off, node) for node in isolated}
         operator = Operator(self, actions, off=self.off, timeout=240.0, max_commands=12)
         try:
             operator.follow(wish)

@@ -92,7 +92,9 @@ _WAIT_FOR_RUN = (
 _BOOT_SECONDS = 60
 _FIRST_ROUND_SECONDS = 180
 _WAIT_FOR_SCHEDULER = (
-    pvefleet_step("The source node has just booted. Wait for its scheduler", TaskCall("cluster.status --watch 10")),
+    pvefleet_step(
+        "After a boot or a change to the jobs, wait for the scheduler", TaskCall("cluster.status --watch 10")
+    ),
 )
 _RUN_AGAIN = pvefleet_step("Then run the job", TaskCall("replication.run {subject}"))
 _RUN_NOW = replace(_RUN_AGAIN, text="Run the job again")
@@ -345,6 +347,14 @@ def _last_sync(row: JobRow) -> str:
         return row.last_sync or "unknown"
 
 
+def _is_before_first_round(cluster: Cluster, view: ReplicationView, source: str) -> bool:
+    """Check that *source* has just booted, or that a job may just have been enabled."""
+    machine, changed = cluster.machines.get(source), view.file.changed_at if view.file else None
+    if machine and machine.uptime < _FIRST_ROUND_SECONDS:
+        return True
+    return changed is not None and 0 <= view.clock - changed < _FIRST_ROUND_SECONDS
+
+
 def _overdue_findings(cluster: Cluster, view: ReplicationView, rows: Sequence[JobRow]) -> Iterator[Finding]:
     live: dict[str, list[JobRow]] = defaultdict(list)
     for row in rows:
@@ -355,8 +365,7 @@ def _overdue_findings(cluster: Cluster, view: ReplicationView, rows: Sequence[Jo
         owner = view.owners.get(source)
         if not late or (owner and owner.quorate is False):
             continue
-        machine = cluster.machines.get(source)
-        fix = _WAIT_FOR_SCHEDULER if machine and machine.uptime < _FIRST_ROUND_SECONDS else ()
+        fix = _WAIT_FOR_SCHEDULER if _is_before_first_round(cluster, view, source) else ()
         if len(late) == len(jobs) > 1:
             evidence = [f"{row.job} to {row.target}: {_age(row)}" for row in late]
             message = f"all {len(late)} replication jobs of {source} are overdue"
