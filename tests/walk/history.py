@@ -180,6 +180,10 @@ class Walk:
         """The operator acts while nodes are missing. They return later, after further changes."""
         site = self.site
         self.turn()
+        if not site.up:
+            # The watchdog has reset the last node, and the operator waits for its boot.
+            site.wait(300.0)
+            self.turn()
         if waiting := unrescued_guests(site.ledger, off=site.off, up=site.up):
             site.wait(300.0)
             self.turn()

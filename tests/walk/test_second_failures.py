@@ -361,3 +361,32 @@ def test_the_salvage_of_several_guests_advises_a_command_that_exists(tmp_path):
         site.come_back("pve01")
         assert site.type("pvefleet guest.salvage pve01") == 0
         assert site.type(site.last.removeprefix("next: ")) == 0, site.screen_text
+
+
+def test_a_stopped_ha_guest_that_was_recovered_without_its_disks_returns_to_them(tmp_path):
+    with cluster(tmp_path, Guest(100, "replica", is_ha=True), ["pve01"]) as site:
+        site.by_hand(100, "shutdown")
+        site.guests[100].should_run = False
+        site.die("pve03")
+        site.turn()
+        site.come_back("pve03")
+        assert site.type("pvefleet guest.salvage pve03") == 0
+        site.die("pve01")
+        site.come_back("pve01")
+
+        assert site.turn() == "ok", "\n".join(site.log)
+        assert site.ledger.attached(100, site.model.owner(100))
+        assert (site.model.nodes_running(100), site.faults) == ([], [])
+        assert not any("old-vm-100" in line or "ha-manager remove" in line for line in site.log)
+
+
+def test_a_guest_that_was_stopped_on_a_node_that_is_now_dead_does_not_count_as_crashed(tmp_path):
+    with cluster(tmp_path, Guest(100, "shared")) as site:
+        site.die("pve03")
+        assert site.type(f"{failover('pve03')} --to pve01") == 0
+        site.by_hand(100, "shutdown")
+        site.come_back("pve03")
+        assert site.type("pvefleet guest.failback pve03") == 0
+        site.die("pve01")
+        site.type(STATUS)
+        assert "HLD-W-0004" not in text(site)

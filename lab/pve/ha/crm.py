@@ -292,7 +292,9 @@ class Manager:
             self.enter(sid, "error")
 
     def _in_stopped(self, sid: str, service: Service, _mode: str) -> None:
-        requested = self._requested(sid)
+        requested, owner = self._requested(sid), self._inputs.resources.get(sid, {}).get("node")
+        # In this state, the CRM follows a configuration that was moved.
+        service["node"] = owner or service["node"]
         if requested == "disabled":
             service.pop("cmd", None)
             return

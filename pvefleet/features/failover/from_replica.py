@@ -77,10 +77,13 @@ def promise_of(guest: Relocated) -> GuestPromise:
     return GuestPromise(guest.vmid, guest.type, guest.start, guest.target)
 
 
-def is_in_ha_error(cluster: Cluster, vmid: int) -> bool:
-    """Check that HA has given the guest up. HA then lets it be moved, but only ``ha.recover`` can start it."""
-    services = (cluster.ha.services.get(f"{kind}:{vmid}") for kind in ("vm", "ct"))
-    return any(service and service.state == "error" for service in services)
+def is_left_alone_by_ha(cluster: Cluster, vmid: int) -> bool:
+    """Check that HA has given the guest up, or keeps it stopped. It may then be moved, but not started."""
+    ha = cluster.ha
+    for resource in (resource for resource in ha.resources.or_else({}).values() if resource.vmid == vmid):
+        state = ha.services[resource.sid].state if resource.sid in ha.services else ""
+        return state == "error" or (state == "stopped" and resource.state in ("stopped", "disabled"))
+    return False
 
 
 def plan_replica_recovery(
@@ -132,7 +135,7 @@ def plan_replica_recovery(
         disks=tuple(disk.dataset for disk in wanted.disks),
         snapshot="",
         back=(),
-        start=not (wanted.template or is_in_ha_error(cluster, wanted.vmid)),
+        start=not (wanted.template or is_left_alone_by_ha(cluster, wanted.vmid)),
         order=None,
         pause=0,
         unlock="",

@@ -117,7 +117,7 @@ def _advice_for_unrelated_replicas(cluster: Cluster) -> dict[str, Fix]:
     for job in (job for job in view.jobs if job.disabled and _were_copies_read(cluster)):
         target = effective_target(view, job)
         data = target_only_data(cluster, job.id, source=view.node_of(job.guest), target=target) or ()
-        snapshots = (name for volume in data if volume.unrelated for name in volume.snapshots)
+        snapshots = (name for volume in data if volume.unrelated and volume.is_on_source for name in volume.snapshots)
         if any(name.startswith(f"__replicate_{job.guest}-") for name in snapshots):
             by_target.setdefault(target, []).append(job)
     found: dict[str, Fix] = {}

@@ -283,7 +283,8 @@ def _missing_guest_findings(view: HaModel, row: HaServiceRow, wrong_node_fix: Fi
             actual = "container" if owner[1] == "lxc" else "VM"
             message = f"{row.sid} is configured as an HA resource, but guest {row.vmid} is a {actual}"
         yield HA_GUEST_MISSING.finding(row.sid, message, node=view.source_node)
-    elif owner and row.crm_state in _SETTLED and owner[0] != row.node:
+    elif owner and row.crm_state in _SETTLED - {"stopped"} and owner[0] != row.node:
+        # The CRM follows the configuration of a stopped guest in its next round.
         message = _wrong_node_text(row.sid, owner[0], row.node)
         yield HA_GUEST_ON_WRONG_NODE.finding(row.sid, message, fix=wrong_node_fix, node=view.source_node)
 

@@ -29,7 +29,7 @@ from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.failover.decide import why_left_to_ha
 from pvefleet.features.failover.decision import Risk
-from pvefleet.features.failover.from_replica import ReplicaRecovery, is_in_ha_error, plan_replica_recovery
+from pvefleet.features.failover.from_replica import ReplicaRecovery, is_left_alone_by_ha, plan_replica_recovery
 from pvefleet.features.guests import startup
 from pvefleet.features.guests.needs import Needs
 from pvefleet.features.guests.placement import transfer_fit
@@ -449,7 +449,7 @@ def _recovery_obstacles(
         run = f"start the guest from its replica: {PROGRAM} guest.switchover --guests {guest.vmid} --to {node}"
         condition = "if the pool is permanently lost, " if unavailable else ""
         yield f"{cause}; {condition + run if best else 'no replica was found'}"
-    if why_left_to_ha(guest, planned.ha)[0] and not is_in_ha_error(planned.facts, guest.vmid):
+    if why_left_to_ha(guest, planned.ha)[0] and not is_left_alone_by_ha(planned.facts, guest.vmid):
         yield (
             "the guest is an HA resource; remove it from HA first and add it again afterwards: ha-manager remove "
             f"{sid_of(guest)}"

@@ -22,6 +22,9 @@ def crashed_guest_findings(cluster: Cluster) -> Iterator[Finding]:
     crashed = [node.name for node in cluster.quorate_nodes if has_crashed_recently(node)]
     if not (crashed and cluster.was_polled(lambda node: node.black_box)) or any(pending_start_findings(cluster)):
         return
+    if not all(node.responded and node.task_history.is_read for node in cluster.nodes):
+        # A guest may have run on another node since, and have been stopped there on purpose.
+        return
     from pvefleet.features.guest_power.was_running import choose_guests
 
     choice, has_entry = choose_guests(cluster, "", crashed), owed.owed_guests(cluster).or_else({}).keys()
@@ -37,9 +40,8 @@ def crashed_guest_findings(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _sampled_as_running(cluster: Cluster, name: str) -> set[int]:
-    """Return the stopped guests that were running at the crash. Without the task history, they may have run since."""
-    node = cluster.node(name)
-    if not (cluster.was_polled(lambda node: node.running_before_boot) and node.task_history.is_read):
+    """Return the stopped guests that were running at the crash."""
+    if not cluster.was_polled(lambda node: node.running_before_boot):
         return set()
-    sampled = node.running_before_boot.or_else(frozenset())
+    sampled = cluster.node(name).running_before_boot.or_else(frozenset())
     return {guest.vmid for guest in cluster.guests if guest.vmid in sampled and guest.state is GuestState.STOPPED}

@@ -49,6 +49,8 @@ class TargetOnlyData:
     snapshots: tuple[str, ...]
     unrelated: bool
     may_be_harmless: bool = False
+    is_on_source: bool = True
+    """False if the source lacks the volume, so that the target may have its last copy."""
     stale: bool = False
 
     @property
@@ -302,4 +304,12 @@ def _compare_volumes(
         written = dataset.written if may_have_run or changed is not False else 0
         if not common or lacking or written:
             may_be_harmless = bool(written) and not changed
-            yield TargetOnlyData(volume, name, written, lacking, unrelated=not common, may_be_harmless=may_be_harmless)
+            yield TargetOnlyData(
+                volume,
+                name,
+                written,
+                lacking,
+                unrelated=not common,
+                may_be_harmless=may_be_harmless,
+                is_on_source=name in source_pool.datasets,
+            )

@@ -264,7 +264,7 @@ class _ReplicaChecker:
 
 
 def _unrelated_volume_findings(copy: JobPlace, found: Iterable[TargetOnlyData]) -> Iterator[Finding]:
-    others = [tail for tail in found if tail.unrelated]
+    others = [tail for tail in found if tail.unrelated and tail.is_on_source]
     if others:
         message = (
             f"{copy.target} already has a volume {others[0].dataset} that has no snapshot in common with the volume "

@@ -37,7 +37,7 @@ class Replication:
     def __init__(self) -> None:
         super().__init__()
         self.cfg: str | None = None
-        self.cfg_age = DAY
+        self.cfg_age, self.cfg_changed_at = DAY, 0.0
         self.cfgs: dict[str, str] = {}
         """The replication.cfg of each node whose copy differs from the cluster's."""
         self.states: dict[str, dict[str, dict[str, dict[str, Any]]]] = {}
@@ -168,7 +168,7 @@ class Replication:
         text = self.cfgs.get(node.name, self.cfg)
         if text is None:
             return ABSENT, "", ""
-        return 0, f"{int(NOW + node.clock - self.cfg_age)}\n{text}", ""
+        return 0, f"{int(self.cfg_changed_at or NOW + node.clock - self.cfg_age)}\n{text}", ""
 
     def _replication_state(self, node: WorldNode) -> Answer:
         return (0, json.dumps(self.states[node.name]), "") if node.name in self.states else (ABSENT, "", "")
