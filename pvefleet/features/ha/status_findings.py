@@ -45,7 +45,8 @@ from pvefleet.model.services import ServiceState, may_be_booting
 FENCE_SECONDS = 200.0
 """Fencing takes up to two minutes, or just over three if the failed node was the master. Longer indicates a fault."""
 MIGRATION_SECONDS = 1800.0
-_SETTLED = frozenset({"started", "request_stop", "stopped", "freeze"})
+_SETTLED = frozenset({"started", "request_stop", "freeze"})
+"""The states in which the CRM keeps its node for a guest. It follows the configuration of a stopped guest."""
 """The states in which the CRM's node for a resource should match the location of the guest's configuration file."""
 _LEAVING_MODES = frozenset({"restart", "shutdown"})
 _HA_IS_STARTING = "its HA services are not ready yet"
@@ -283,8 +284,7 @@ def _missing_guest_findings(view: HaModel, row: HaServiceRow, wrong_node_fix: Fi
             actual = "container" if owner[1] == "lxc" else "VM"
             message = f"{row.sid} is configured as an HA resource, but guest {row.vmid} is a {actual}"
         yield HA_GUEST_MISSING.finding(row.sid, message, node=view.source_node)
-    elif owner and row.crm_state in _SETTLED - {"stopped"} and owner[0] != row.node:
-        # The CRM follows the configuration of a stopped guest in its next round.
+    elif owner and row.crm_state in _SETTLED and owner[0] != row.node:
         message = _wrong_node_text(row.sid, owner[0], row.node)
         yield HA_GUEST_ON_WRONG_NODE.finding(row.sid, message, fix=wrong_node_fix, node=view.source_node)
 
