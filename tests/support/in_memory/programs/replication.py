@@ -48,7 +48,7 @@ def pvesr(call: Call) -> str | None:
                 job_state(world, call.name, job).update(last_try=0, last_iteration=0)
         case "enable" | "disable":
             job.options["disable"] = str(int(verb == "disable"))
-            call.world.cfg_changed_at = call.stage.now
+            call.world.cfg_changed_at = int(call.stage.now)
         case "update" | "create-local-job":
             for key in options.pop("delete", "").split(","):
                 job.options.pop(key, None)

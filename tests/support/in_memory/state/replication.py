@@ -37,7 +37,7 @@ class Replication:
     def __init__(self) -> None:
         super().__init__()
         self.cfg: str | None = None
-        self.cfg_age, self.cfg_changed_at = DAY, 0.0
+        self.cfg_age, self.cfg_changed_at = DAY, 0
         self.cfgs: dict[str, str] = {}
         """The replication.cfg of each node whose copy differs from the cluster's."""
         self.states: dict[str, dict[str, dict[str, dict[str, Any]]]] = {}
