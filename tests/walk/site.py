@@ -39,7 +39,7 @@ class Pause(Exception):
 
 
 class OutOfReach(Exception):
-    """The last line asks the operator to switch a node off, but nobody is on site, and no line says to wait."""
+    """The last line asks the operator to switch a node off, but the operator is not on site."""
 
 
 class Site(memory_backend.MemoryBackend):
