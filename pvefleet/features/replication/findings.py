@@ -306,7 +306,7 @@ def _failure_findings(cluster: Cluster, view: ReplicationView, rows: Sequence[Jo
             fix = (
                 remark(f"{row.target} may have been away at that time, and responds now"),
                 _RUN_NOW,
-                replace(read_log, condition="If it fails again"),
+                replace(read_log, text="read its log", condition="If it fails again"),
             )
         elif "No common base snapshot" in (row.reason or ""):
             # The blocking volume may have been renamed since.
