@@ -142,6 +142,7 @@ class Play:
         is_late = is_late and history.manual_action is not ManualAction.FINISH_MOVE
         # A failback may have only the subject to move, and then ends with that step.
         late_phase = "intent" if history.activity == "failback" else "done"
+        event: dict[str, Any] = {}
         for event in change.events():
             assert event["kind"] == "RunEvent", event
             # The last step of a failover only checks the result.
@@ -151,6 +152,7 @@ class Play:
                     break
             elif event["phase"] == "intent" and (window or event["number"] >= history.progress * acting_steps):
                 break
+        assert event, f"the change has not started: {change.end()}"
         if event["phase"] == "done":
             self._wait_until_journaled(event)
         else:

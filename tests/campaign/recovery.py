@@ -18,6 +18,7 @@ from tests.system.conftest import Operator
 
 REFUSED = 3
 IMPORT_INTO_LIVE_VOLUME = "GST-E-0048"
+MAYBE_EARLIER_GUEST = "FOV-W-0031"
 NO_CRM_MASTER = "HAV-E-0001"
 UNRELATED_REPLICA = "JOB-E-0004"
 _COMMAND_TIMEOUT = 400
@@ -114,10 +115,14 @@ class Recovery:
 
     def plan_failover(self, failed: str) -> tuple[str, ...]:
         """Note the losses that the plan states, and return the command that runs the plan."""
-        plan = self.require("guest.failover", failed, "--plan")
+        command = ("guest.failover", failed)
+        if MAYBE_EARLIER_GUEST in json.dumps(self.attempt(*command, "--plan")[1]):
+            # The jobs run only once, and an interrupted task changes the configuration afterwards.
+            command += ("--accept", f"{MAYBE_EARLIER_GUEST}=no VMID has been reused")
+        plan = self.require(*command, "--plan")
         self._stated_losses |= {row["guest"]: row["lost_at_most"] for row in plan["guests"] if row["target"]}
         self.planned_targets |= {row["guest"]: row["target"] for row in plan["guests"]}
-        return "guest.failover", failed, "--confirm", plan["confirmation"]
+        return *command, "--confirm", plan["confirmation"]
 
     def note_manual_change(self, guest: Guest) -> None:
         """Note that a colleague may have moved the guest. A plan's loss applies only to the replica that it chose."""
