@@ -56,6 +56,11 @@ def crash_with_running_guest(world: World) -> None:
         node.outputs["boot-records"] = (0, record.line, "")
 
 
+def crash_with_unread_history(world: World) -> None:
+    crash_with_running_guest(world)
+    world["pve01"].outputs["task-history"] = (3, "", "cannot read the index")
+
+
 def record_recovery_by_ha(world: World) -> None:
     """Let HA have recovered VM 103 from pve02, which has booted since."""
     message = "recover service 'vm:103' from fenced node 'pve02' to node 'pve03'"

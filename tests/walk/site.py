@@ -131,8 +131,11 @@ class Site(memory_backend.MemoryBackend):
         """The statistics on the other nodes keep the last sample of each guest that was running."""
         self._samples |= {vmid: f"{vmid} {int(self.stage.now)} running\n" for vmid in self.model[node].running_guests}
         if self.model[node].is_powered:
-            running = "".join(f"{vmid}\n" for vmid in self.model[node].running_guests)
-            self.model[node].outputs["running-before-boot"] = (0, running, "")
+            owner = self.model[node]
+            states = dict.fromkeys((*owner.vms, *owner.containers), "stopped")
+            states |= dict.fromkeys(owner.running_guests, "running")
+            lines = (f"{vmid} {int(self.stage.now)} {state}\n" for vmid, state in states.items())
+            owner.outputs["running-before-boot"] = (0, "".join(lines), "")
         for other in self.model.nodes.values():
             other.outputs["last-samples"] = (0, "".join(self._samples.values()), "")
 

@@ -390,3 +390,38 @@ def test_a_guest_that_was_stopped_on_a_node_that_is_now_dead_does_not_count_as_c
         site.die("pve01")
         site.type(STATUS)
         assert "HLD-W-0004" not in text(site)
+
+
+TIMED_OUT, FAILED, EMPTY = (124, "", ""), (1, "", "failed"), (0, "", "")
+
+
+@pytest.mark.parametrize(
+    ("source", "answer", "code"),
+    [
+        *(("running-before-boot", answer, "HLD-W-0005") for answer in (TIMED_OUT, FAILED, EMPTY)),
+        *(("task-history", answer, "HLD-W-0005") for answer in (TIMED_OUT, FAILED)),
+        *((source, TIMED_OUT, "HLD-W-0004") for source in ("boot-records", "guest-configs")),
+    ],
+)
+def test_status_reports_a_guest_that_a_crash_has_stopped_although_a_source_is_unread(tmp_path, source, answer, code):
+    with cluster(tmp_path, Guest(100, "nothing")) as site:
+        site.die("pve03", 30.0)
+        site.come_back("pve03")
+        for node in site.model.nodes.values():
+            node.outputs[source] = answer
+
+        assert site.type(STATUS) == 4
+        assert code in text(site)
+
+
+@pytest.mark.parametrize("answer", [TIMED_OUT, EMPTY])
+def test_missing_statistics_raise_no_doubt_about_a_guest_that_was_stopped_on_purpose(tmp_path, answer):
+    with cluster(tmp_path, Guest(100, "nothing")) as site:
+        site.by_hand(100, "shutdown")
+        site.die("pve03", 30.0)
+        site.come_back("pve03")
+        site.model["pve03"].outputs["running-before-boot"] = answer
+
+        site.type(STATUS)
+
+        assert "HLD-W" not in text(site)

@@ -36,6 +36,15 @@ DOWN_SINCE_CRASH = Kind(
     acceptable=True,
 )
 
+MAYBE_DOWN_SINCE_CRASH = Kind(
+    "HLD-W-0005",
+    "it is unknown whether a crash has stopped guests",
+    "These guests are stopped, and their node went down without a shutdown. The records that would show whether they "
+    "should be running are missing or could not be read. This ends a day after the boot.",
+    pvefleet_step("start the guests", TaskCall("guest.start {vmids}"), condition="If they should be running"),
+    acceptable=True,
+)
+
 HOLD_OF_DELETED_GUEST = Kind(
     "HLD-W-0003",
     "the hold of a deleted guest has left changes in backup jobs",

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from parsers.errors import ParseError
@@ -67,7 +68,7 @@ for my $file (@ARGV) {
   for my $seconds (3600, 6 * 3600, 7 * 86400) {
     @samples = grep { $_->[1] } rows($file, $seconds, $boot) if !@samples;
   }
-  print "$vmid\n" if @samples && $samples[-1][1] eq "running";
+  print "$vmid @{ $samples[-1] }\n" if @samples;
 }
 """
 _LINE = re.compile(r"(\d{1,9}) (\d{1,12}) (?:running|stopped (\d{1,12}))")
@@ -96,10 +97,14 @@ def _parse(text: str) -> tuple[LastSample, ...]:
     return tuple(samples)
 
 
-def _parse_vmids(text: str) -> frozenset[int]:
-    if invalid := [line for line in text.splitlines() if not re.fullmatch(r"\d{1,9}", line)]:
-        raise ParseError("running-before-boot", "expected a VMID", excerpt=invalid[0][:80])
-    return frozenset(map(int, text.splitlines()))
+def _parse_states(text: str) -> Mapping[int, bool]:
+    samples = []
+    for line in text.splitlines():
+        if not (match := re.fullmatch(r"(\d{1,9}) (\d{1,12}) (running|stopped)", line)):
+            raise ParseError("running-before-boot", "expected a VMID, a time and a state", excerpt=line[:80])
+        samples.append((int(match[2]), int(match[1]), match[3] == "running"))
+    # If a guest has two files, the newer sample wins.
+    return {vmid: is_running for _, vmid, is_running in sorted(samples)}
 
 
 def _source(name: str, program: str) -> Source:
@@ -109,8 +114,8 @@ def _source(name: str, program: str) -> Source:
 
 _STATISTICS = f"the guest statistics in {_DIRECTORY}"
 RUNNING_BEFORE_BOOT = section_of(
-    _source("running-before-boot", _BEFORE_BOOT), _STATISTICS, _parse_vmids, notes_only=True
+    _source("running-before-boot", _BEFORE_BOOT), _STATISTICS, _parse_states, notes_only=True
 )
-"""The guests of all nodes that were running in their last sample before this node's boot, up to a week before it."""
+"""Whether each guest was running in its last sample before this node's boot, up to a week before it."""
 LAST_SAMPLES = section_of(_source(_NAME, _LAST), _STATISTICS, _parse, notes_only=True)
 """After an upgrade from Proxmox VE 8, a guest can have two files, and so two samples."""

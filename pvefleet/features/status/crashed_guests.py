@@ -2,46 +2,74 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from pvefleet.core.finding import Finding
-from pvefleet.core.findings.held_guests import DOWN_SINCE_CRASH
+from pvefleet.core.findings.held_guests import DOWN_SINCE_CRASH, MAYBE_DOWN_SINCE_CRASH
 from pvefleet.core.formatting import selector_for
 from pvefleet.facts.advice_needs import has_crashed_recently
+from pvefleet.facts.observation import describe_unread
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests import owed
-from pvefleet.model.guests.guest import GuestState
+from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.node import ClusterNode
 from pvefleet.model.runs.last_shutdown import pending_start_findings
 
 
 def crashed_guest_findings(cluster: Cluster) -> Iterator[Finding]:
-    """Yield a finding for each node. A guest with onboot, HA or an entry in the record has other findings."""
+    """Yield the findings of each node. A guest with onboot, HA or an entry in the record has other findings."""
     cluster = with_advice_facts(cluster)
-    crashed = [node.name for node in cluster.quorate_nodes if has_crashed_recently(node)]
+    crashed = [node for node in cluster.quorate_nodes if has_crashed_recently(node)]
     if not (crashed and cluster.was_polled(lambda node: node.black_box)) or any(pending_start_findings(cluster)):
         return
-    if not all(node.responded and node.task_history.is_read for node in cluster.nodes):
-        # A guest may have run on another node since, and have been stopped there on purpose.
+    if not all(node.responded and node.task_history.was_polled for node in cluster.nodes):
+        # The status reports the missing node. A guest may have run there since, and have been stopped on purpose.
         return
     from pvefleet.features.guest_power.was_running import choose_guests
 
-    choice, has_entry = choose_guests(cluster, "", crashed), owed.owed_guests(cluster).or_else({}).keys()
+    choice = choose_guests(cluster, "", [node.name for node in crashed])
+    unread = [describe_unread(node.task_history, node.name) for node in cluster.nodes if not node.task_history.is_read]
     for node in crashed:
-        chosen = (set(choice.vmids) | _sampled_as_running(cluster, node)) - has_entry
-        guests = (guest for guest in cluster.guests if guest.node == node and guest.vmid in chosen)
-        vmids = [guest.vmid for guest in guests if guest.starts_at_boot.is_no and guest.ha_managed.is_no]
-        if vmids := [vmid for vmid in vmids if not owed.was_handled_since_boot(cluster, vmid, cluster.machines[node])]:
-            message = (
-                f"{format_vmids(vmids)} on {node} {'has' if len(vmids) == 1 else 'have'} been down since its crash"
-            )
-            yield DOWN_SINCE_CRASH.finding(node, message, affected=vmids, vmids=selector_for(vmids))
+        samples = node.running_before_boot.or_else({})
+        stopped = _stopped_since_boot(cluster, node)
+        recorded = {guest.vmid for guest in stopped if guest.vmid in choice.vmids and guest.starts_at_boot.is_no}
+        vmids = [guest.vmid for guest in stopped if guest.vmid in recorded or samples.get(guest.vmid)]
+        doubts = list(unread)
+        if node.running_before_boot.was_polled and not samples and node.name not in choice.ages and not vmids:
+            vmids = [guest.vmid for guest in stopped if not owed.was_never_started(cluster, guest.vmid, node.name)]
+            doubts.append(_why_no_samples(node))
+        if vmids:
+            yield _finding(node.name, vmids, doubts)
 
 
-def _sampled_as_running(cluster: Cluster, name: str) -> set[int]:
-    """Return the stopped guests that were running at the crash."""
-    if not cluster.was_polled(lambda node: node.running_before_boot):
-        return set()
-    sampled = cluster.node(name).running_before_boot.or_else(frozenset())
-    return {guest.vmid for guest in cluster.guests if guest.vmid in sampled and guest.state is GuestState.STOPPED}
+def _stopped_since_boot(cluster: Cluster, node: ClusterNode) -> list[Guest]:
+    """Return the node's stopped guests that nothing starts, and that the operator has not handled since the crash."""
+    has_entry = owed.owed_guests(cluster).or_else({})
+    return [
+        guest
+        for guest in cluster.guests
+        if guest.node == node.name
+        and guest.state is GuestState.STOPPED
+        and not guest.is_template
+        and guest.vmid not in has_entry
+        and guest.ha_managed.is_no
+        and not guest.starts_at_boot.is_yes
+        and not owed.was_handled_since_boot(cluster, guest.vmid, cluster.machines[node.name])
+    ]
+
+
+def _why_no_samples(node: ClusterNode) -> str:
+    if node.running_before_boot.is_read:
+        return f"the guest statistics on {node.name} have no sample from before the boot"
+    return describe_unread(node.running_before_boot, node.name)
+
+
+def _finding(node: str, vmids: Sequence[int], doubts: Sequence[str]) -> Finding:
+    guests, selector = f"{format_vmids(vmids)} on {node}", selector_for(vmids)
+    if doubts:
+        message = f"it is unknown whether {guests} should be running after the node's crash"
+        return MAYBE_DOWN_SINCE_CRASH.finding(node, message, doubts, affected=vmids, vmids=selector)
+    message = f"{guests} {'has' if len(vmids) == 1 else 'have'} been down since its crash"
+    return DOWN_SINCE_CRASH.finding(node, message, affected=vmids, vmids=selector)

@@ -164,6 +164,12 @@ def was_handled_since_boot(cluster: Cluster, vmid: int, machine: Machine) -> boo
     )
 
 
+def was_never_started(cluster: Cluster, vmid: int, node: str) -> bool:
+    """Check that the task history of the guest's *node* is complete, and that no node has started the guest."""
+    is_complete = any(name == node and not history.complete_since for name, _, history in _task_histories(cluster))
+    return is_complete and str(vmid) not in _power_tasks(cluster)
+
+
 def was_restored_from(cluster: Cluster, vmid: int, node: str) -> bool:
     """Check that the guest was restored elsewhere while its *node* was down, even if it has migrated since."""
     entry = recorded_entry(cluster, vmid)

@@ -63,8 +63,8 @@ class NodeGuests(NodeFacts):
         return self[LAST_SAMPLES]
 
     @property
-    def running_before_boot(self) -> Seen[frozenset[int]]:
-        """The guests of all nodes that were running when this node went down, according to its statistics."""
+    def running_before_boot(self) -> Seen[Mapping[int, bool]]:
+        """Whether each guest in the cluster was running when this node went down, according to its statistics."""
         return self[RUNNING_BEFORE_BOOT]
 
     @property

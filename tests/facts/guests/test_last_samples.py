@@ -152,7 +152,7 @@ def test_state_before_the_boot_is_that_of_the_last_sample_before_the_outage(node
     node.send(102, RUNNING, boot + 30, boot + 300, layout, flush=flush)
     (node.directory / "stat").write_text(f"cpu 1 2\nbtime {START + boot}\n")
 
-    assert node.read(RUNNING_BEFORE_BOOT).value == {100}
+    assert node.read(RUNNING_BEFORE_BOOT).value == {100: True, 101: False}
 
 
 def test_upgraded_node_reports_both_files_of_a_guest(node: Node) -> None:

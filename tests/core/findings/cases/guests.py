@@ -161,5 +161,6 @@ CASES = (
     ),
     Case("FOV-W-0043", full_status_findings, rescue_stage.world_with_ha_guest, rescue_stage.suspend_failback),
     Case("HLD-W-0004", crash_findings, owed_stage.make_plain_world, rescue_stage.crash_with_running_guest),
+    Case("HLD-W-0005", crash_findings, owed_stage.make_plain_world, rescue_stage.crash_with_unread_history),
     Case("HLD-W-0003", full_status_findings, owed_stage.make_plain_world, owed_stage.delete_held_guest),
 )
