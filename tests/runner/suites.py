@@ -116,8 +116,10 @@ QUICK = (
 )
 """The suites of ``make test``."""
 
+SLOW = Suite("slow", "not (quick or lab or clocked or alone)", shard_count=4, background=True, budget_seconds=60)
+"""CI runs one shard. Without recorded durations, each shard has every fourth test, and so covers every subject."""
+
 EVERY_COMMIT = (
-    Suite("slow", "not (quick or lab or clocked or alone)", background=True, budget_seconds=60),
     _lab_suite("stories", "story", LABS, by_file=True, budget_seconds=90),
     Suite("clocked", "clocked and not (lab or alone)", workers="4", budget_seconds=30),
     Suite("alone", "alone and not lab", workers="0", exclusive=True, budget_seconds=30),
@@ -139,7 +141,7 @@ ROTATING = (
         typical_seconds=10.0,
     ),
     Suite(
-        "lowest", "not (lab or alone)", shard_count=4, options=_NOT_WITH_OLD_LIBRARIES, lowest=True, typical_seconds=0.2
+        "lowest", "not (lab or alone)", shard_count=8, options=_NOT_WITH_OLD_LIBRARIES, lowest=True, typical_seconds=0.2
     ),
 )
 """The suites of which CI runs one shard."""
@@ -167,10 +169,10 @@ WALK = Suite(
 )
 """Histories that the sample seed chooses. The suite ``slow`` has only fixed ones, so CI does not depend on luck."""
 
-WHOLE_IN_GATE = (*QUICK, *EVERY_COMMIT, WALK, RUNBOOKS, KERNEL)
+WHOLE_IN_GATE = (*QUICK, SLOW, *EVERY_COMMIT, WALK, RUNBOOKS, KERNEL)
 SAMPLED_IN_GATE = (*ROTATING, *COMPLETE_ONLY)
 """The gate takes samples and pinned cases from these suites, and the soak works through them."""
-SUITES = (*QUICK, *EVERY_COMMIT, *ROTATING, *COMPLETE_ONLY, KERNEL)
+SUITES = (*QUICK, SLOW, *EVERY_COMMIT, *ROTATING, *COMPLETE_ONLY, KERNEL)
 
 
 def shards_of(*suites: Suite) -> list[Shard]:
@@ -179,4 +181,5 @@ def shards_of(*suites: Suite) -> list[Shard]:
 
 def ci_shards(commit: str) -> list[Shard]:
     """Return the shards that CI runs for *commit* after ``make test``."""
-    return [*shards_of(*EVERY_COMMIT), Random(commit).choice(shards_of(*ROTATING))]
+    random = Random(commit)
+    return [random.choice(shards_of(SLOW)), *shards_of(*EVERY_COMMIT), random.choice(shards_of(*ROTATING))]

@@ -18,7 +18,7 @@ from tests.runner import execution, gate, soak
 from tests.runner.history import Attempt
 from tests.runner.pinned import pinned_cases
 from tests.runner.results import Result, head_commit, stored_result
-from tests.runner.suites import DURATIONS, EVERY_COMMIT, ROTATING, SUITES, Suite, ci_shards, shards_of
+from tests.runner.suites import DURATIONS, EVERY_COMMIT, ROTATING, SLOW, SUITES, Suite, ci_shards, shards_of
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 ROOT = Path(__file__).parents[2]
@@ -109,10 +109,11 @@ def test_each_combination_of_pytest_markers_is_collected_by_the_expected_test_su
     } == expected
 
 
-def test_ci_adds_one_rotating_test_shard_per_commit_and_covers_all_rotating_shards_over_many_commits() -> None:
-    runs = [ci_shards(f"{commit:08x}") for commit in range(600)]
+def test_ci_adds_one_slow_and_one_rotating_shard_per_commit_and_covers_all_shards_over_many_commits() -> None:
+    runs = [ci_shards(f"{commit:08x}") for commit in range(2000)]
 
-    assert all(shards[:-1] == shards_of(*EVERY_COMMIT) for shards in runs)
+    assert all(shards[1:-1] == shards_of(*EVERY_COMMIT) for shards in runs)
+    assert {shards[0] for shards in runs} == set(shards_of(SLOW))
     assert {shards[-1] for shards in runs} == set(shards_of(*ROTATING))
 
 
