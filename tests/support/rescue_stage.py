@@ -58,7 +58,7 @@ def crash_with_running_guest(world: World) -> None:
 
 def crash_with_unread_history(world: World) -> None:
     crash_with_running_guest(world)
-    world["pve01"].outputs["task-history"] = (3, "", "cannot read the index")
+    world["pve03"].outputs["task-history"] = (3, "", "cannot read the index")
 
 
 def record_recovery_by_ha(world: World) -> None:

@@ -425,3 +425,13 @@ def test_missing_statistics_raise_no_doubt_about_a_guest_that_was_stopped_on_pur
         site.type(STATUS)
 
         assert "HLD-W" not in text(site)
+
+
+def test_a_guest_that_a_crash_has_stopped_is_started_while_another_node_is_dead(tmp_path):
+    with cluster(tmp_path, Guest(100, "nothing")) as site:
+        site.die("pve03", 30.0)
+        site.come_back("pve03")
+        site.die("pve01")
+
+        assert site.turn() == "manual", "\n".join(site.log)
+        assert site.model.nodes_running(100) == ["pve03"]

@@ -24,24 +24,37 @@ def crashed_guest_findings(cluster: Cluster) -> Iterator[Finding]:
     crashed = [node for node in cluster.quorate_nodes if has_crashed_recently(node)]
     if not (crashed and cluster.was_polled(lambda node: node.black_box)) or any(pending_start_findings(cluster)):
         return
-    if not all(node.responded and node.task_history.was_polled for node in cluster.nodes):
-        # The status reports the missing node. A guest may have run there since, and have been stopped on purpose.
+    if not cluster.was_polled(lambda node: node.task_history):
         return
     from pvefleet.features.guest_power.was_running import choose_guests
 
     choice = choose_guests(cluster, "", [node.name for node in crashed])
-    unread = [describe_unread(node.task_history, node.name) for node in cluster.nodes if not node.task_history.is_read]
     for node in crashed:
         samples = node.running_before_boot.or_else({})
         stopped = _stopped_since_boot(cluster, node)
         recorded = {guest.vmid for guest in stopped if guest.vmid in choice.vmids and guest.starts_at_boot.is_no}
-        vmids = [guest.vmid for guest in stopped if guest.vmid in recorded or samples.get(guest.vmid)]
-        doubts = list(unread)
-        if node.running_before_boot.was_polled and not samples and node.name not in choice.ages and not vmids:
-            vmids = [guest.vmid for guest in stopped if not owed.was_never_started(cluster, guest.vmid, node.name)]
+        guests = [guest for guest in stopped if guest.vmid in recorded or samples.get(guest.vmid)]
+        doubts = []
+        if node.running_before_boot.was_polled and not samples and node.name not in choice.ages and not guests:
+            guests = [guest for guest in stopped if not owed.was_never_started(cluster, guest.vmid, node.name)]
             doubts.append(_why_no_samples(node))
-        if vmids:
-            yield _finding(node.name, vmids, doubts)
+        if guests:
+            doubts += _unread_histories(cluster, node, guests)
+            yield _finding(node.name, [guest.vmid for guest in guests], doubts)
+
+
+def _unread_histories(cluster: Cluster, owner: ClusterNode, guests: Sequence[Guest]) -> Iterator[str]:
+    """Yield a clause for each unread task history that could show a deliberate stop of one of the *guests*.
+
+    A guest that has run elsewhere since the crash has come back by a migration, which changes its configuration file.
+    """
+    machine = cluster.machines[owner.name]
+    have_stayed = all(0 < guest.config_changed_at < machine.clock - machine.uptime for guest in guests)
+    for node in [owner] if have_stayed else cluster.nodes:
+        if not node.responded:
+            yield f"the tasks on {node.name} are unknown, because the node did not respond"
+        elif not node.task_history.is_read:
+            yield describe_unread(node.task_history, node.name)
 
 
 def _stopped_since_boot(cluster: Cluster, node: ClusterNode) -> list[Guest]:
