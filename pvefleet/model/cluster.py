@@ -313,6 +313,12 @@ class Cluster(ClusterFacts):
         recoveries = sorted((entry for journal in journals for entry in journal), key=lambda entry: entry.at)
         return {recovery.sid: recovery for recovery in recoveries}
 
+    def was_recovered_from(self, vmid: int, node: str) -> bool:
+        """Check that a journal of the last 30 days shows that HA has recovered the guest from the failed *node*."""
+        journals = self.answers(lambda member: member[HA_RECOVERIES]).values()
+        sources = (entry.source for journal in journals for entry in journal if entry.sid.endswith(f":{vmid}"))
+        return node in map(self.names.in_inventory, sources)
+
     @cached_answer
     def replication(self) -> ReplicationView:
         """The replication jobs, and their states on the owners."""

@@ -63,6 +63,7 @@ class Site(memory_backend.MemoryBackend):
         self.code, self.screen_text, self.last = 0, "", ""
         self._command, self._polls, self._progress = "", 0, (0, 0.0)
         self.stage.violations, self._samples = [], {}
+        self._dated_confs, self._dated_jobs = {}, world.cfg
         self.ledger, self.outages = Ledger(self.stage, self.note), Outages(self.stage, self.note)
         self.black_boxes = BlackBoxes(self.stage) if agent else None
         self.guests, self.faults, self.off = self.ledger.guests, self.ledger.faults, self.outages.off
@@ -77,11 +78,15 @@ class Site(memory_backend.MemoryBackend):
     def running(self):
         """Watch every round of the model, and keep a dead node off."""
         write, boot, cut, steal = native.write, power.boot, power.cut, self.stage.ha.steal
-        fan_out, pause = Fleet.fan_out, memory_backend._Environment.pause
+        fan_out, pause, set_clock = Fleet.fan_out, memory_backend._Environment.pause, self.stage._set_clock
 
         def watched_write(world, number):
             write(world, number)
             self._after_round()
+
+        def watched_set_clock(moment):
+            self._date_changed_files()
+            set_clock(moment)
 
         def boot_unless_off(stage, node):
             if node not in self.off:
@@ -102,6 +107,7 @@ class Site(memory_backend.MemoryBackend):
                 logging_tasks(),
                 patch.object(native, "write", watched_write),
                 patch.multiple(power, boot=boot_unless_off, cut=watched_cut),
+                patch.object(self.stage, "_set_clock", watched_set_clock),
                 patch.object(self.stage.ha, "steal", watched_steal),
                 patch.object(Fleet, "fan_out", lambda *a, seconds, **k: fan_out(*a, seconds=3600.0, **k)),
                 patch.object(memory_backend._Environment, "pause", lambda e, s: pause(e, max(s, self._min_pause()))),
@@ -126,6 +132,15 @@ class Site(memory_backend.MemoryBackend):
             self.waits[self._command] = max(self.waits.get(self._command, 0.0), now - self._progress[1])
         else:
             self._progress = (changes, now)
+
+    def _date_changed_files(self):
+        """Give a file in /etc/pve the time at which it was written or moved."""
+        world, now = self.model, int(self.stage.now)
+        for (_, _, vmid), _ in world.shared.confs.items() - self._dated_confs.items():
+            world.conf_changed_at[vmid] = now
+        if world.cfg != self._dated_jobs:
+            world.cfg_changed_at = now
+        self._dated_confs, self._dated_jobs = dict(world.shared.confs), world.cfg
 
     def _keep_last_samples(self, node):
         """The statistics on the other nodes keep the last sample of each guest that was running."""
