@@ -116,9 +116,10 @@ class Recovery:
     def plan_failover(self, failed: str) -> tuple[str, ...]:
         """Note the losses that the plan states, and return the command that runs the plan."""
         command = ("guest.failover", failed)
-        if MAYBE_EARLIER_GUEST in json.dumps(self.attempt(*command, "--plan")[1]):
-            # The jobs run only once, and an interrupted task changes the configuration afterwards.
-            command += ("--accept", f"{MAYBE_EARLIER_GUEST}=no VMID has been reused")
+        for finding in self.attempt(*command, "--plan")[1].get("findings", ()):
+            if finding["code"] == MAYBE_EARLIER_GUEST:
+                # The jobs run only once, and an interrupted task changes the configuration afterwards.
+                command += ("--accept", f"{MAYBE_EARLIER_GUEST}:{finding['subject']}=no VMID has been reused")
         plan = self.require(*command, "--plan")
         self._stated_losses |= {row["guest"]: row["lost_at_most"] for row in plan["guests"] if row["target"]}
         self.planned_targets |= {row["guest"]: row["target"] for row in plan["guests"]}
