@@ -61,11 +61,11 @@ def crash_with_unread_history(world: World) -> None:
     world["pve03"].outputs["task-history"] = (3, "", "cannot read the index")
 
 
-def record_recovery_by_ha(world: World) -> None:
-    """Let HA have recovered VM 103 from pve02, which has booted since."""
-    message = "recover service 'vm:103' from fenced node 'pve02' to node 'pve03'"
+def record_recovery_by_ha(world: World, source: str = "pve02") -> None:
+    """Let HA have recovered VM 103 from *source*, which has booted since."""
+    message = f"recover service 'vm:103' from fenced node '{source}' to node 'pve03'"
     world.journal["pve01"] = f"{NOW - 900:.6f} pve01 pve-ha-crm[9]: {message}\n"
-    world["pve02"].uptime = 600
+    world[source].uptime = 600
 
 
 def stage_after_failover(directory: Path) -> Stage:

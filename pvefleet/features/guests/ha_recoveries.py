@@ -61,6 +61,9 @@ def overwritten_guests(cluster: Cluster, node: str) -> Iterator[int]:
         vmid, is_own = int(sid.partition(":")[2]), cluster.names.in_inventory(recovery.source) == node
         if not is_own or recovery.at > machine.clock - machine.uptime + _FENCING_SECONDS:
             continue
+        if recovery.target == recovery.source:
+            # The node was back before the recovery, so the guest has kept its disks.
+            continue
         has_job, has_returned = job_to(cluster.replication, vmid, node), cluster.reported_owner(vmid) == node
         was_replaced = has_returned or (has_job and _has_replicated_to(cluster, vmid, node, since=recovery.at))
         is_recent = machine.clock - recovery.at < _MAX_OUTAGE_SECONDS

@@ -14,6 +14,8 @@ from pvefleet.cli import runs as run_commands
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Severity
 from pvefleet.engine.reports.runs import RunState
+from tests.core.findings.cases.guests import recovery_findings
+from tests.support import rescue_stage
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.pools import DATA
 from tests.support.returned_node_stage import bring_back_pve02, lose_pve02, running_cluster, salvaged_disks
@@ -186,6 +188,14 @@ def test_the_operator_can_give_up_the_data_for_an_ha_setting(start: Start) -> No
     operator.stage.advance_time(300)
     assert operator.stage.world.running_on == {100: "pve02"}, "\n".join(operator.transcript)
     assert [key[:10] for key in status_findings(operator) if key.startswith(("FOV", "JOB"))] == ["FOV-I-0042"]
+
+
+@pytest.mark.parametrize(("source", "is_reported"), [("pve02", True), ("pve03", False)])
+def test_a_recovery_onto_the_fenced_node_itself_is_not_reported_as_a_loss(source: str, is_reported: bool) -> None:
+    world = rescue_stage.world_with_replicated_ha_guest()
+    rescue_stage.record_recovery_by_ha(world, source)
+
+    assert ("FOV-I-0042" in [finding.code for finding in recovery_findings(world)]) is is_reported
 
 
 def test_an_ha_setting_that_moves_no_guest_is_allowed_and_reads_no_volumes(start: Start) -> None:
