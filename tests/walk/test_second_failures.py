@@ -389,7 +389,7 @@ def test_a_guest_that_was_stopped_on_a_node_that_is_now_dead_does_not_count_as_c
         assert site.type("pvefleet guest.failback pve03") == 0
         site.die("pve01")
         site.type(STATUS)
-        assert "HLD-W-0004" not in text(site)
+        assert "HLD-W" not in text(site)
 
 
 TIMED_OUT, FAILED, EMPTY = (124, "", ""), (1, "", "failed"), (0, "", "")

@@ -1,6 +1,6 @@
 """Guests that are owed something: a hold until their disks are verified, or a start."""
 
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.task_call import TaskCall
 
@@ -41,6 +41,7 @@ MAYBE_DOWN_SINCE_CRASH = Kind(
     "it is unknown whether a crash has stopped guests",
     "These guests are stopped, and their node went down without a shutdown. The records that would show whether they "
     "should be running are missing or could not be read. This ends a day after the boot.",
+    manual_step("Check whether the guests were stopped on purpose"),
     pvefleet_step("start the guests", TaskCall("guest.start {vmids}"), condition="If they should be running"),
     acceptable=True,
 )

@@ -38,23 +38,16 @@ def crashed_guest_findings(cluster: Cluster) -> Iterator[Finding]:
         if node.running_before_boot.was_polled and not samples and node.name not in choice.ages and not guests:
             guests = [guest for guest in stopped if not owed.was_never_started(cluster, guest.vmid, node.name)]
             doubts.append(_why_no_samples(node))
+        # A guest that has run elsewhere since the crash has come back by a migration, which changes its configuration.
+        booted = cluster.machines[node.name].clock - cluster.machines[node.name].uptime
+        stayed = [guest for guest in guests if 0 < guest.config_changed_at < booted]
+        if not all(other.responded for other in cluster.nodes):
+            # The status reports the missing node, on which the other guests may have been stopped on purpose.
+            guests = stayed
+        hosts = [node] if guests == stayed else cluster.nodes
+        doubts += [describe_unread(host.task_history, host.name) for host in hosts if not host.task_history.is_read]
         if guests:
-            doubts += _unread_histories(cluster, node, guests)
             yield _finding(node.name, [guest.vmid for guest in guests], doubts)
-
-
-def _unread_histories(cluster: Cluster, owner: ClusterNode, guests: Sequence[Guest]) -> Iterator[str]:
-    """Yield a clause for each unread task history that could show a deliberate stop of one of the *guests*.
-
-    A guest that has run elsewhere since the crash has come back by a migration, which changes its configuration file.
-    """
-    machine = cluster.machines[owner.name]
-    have_stayed = all(0 < guest.config_changed_at < machine.clock - machine.uptime for guest in guests)
-    for node in [owner] if have_stayed else cluster.nodes:
-        if not node.responded:
-            yield f"the tasks on {node.name} are unknown, because the node did not respond"
-        elif not node.task_history.is_read:
-            yield describe_unread(node.task_history, node.name)
 
 
 def _stopped_since_boot(cluster: Cluster, node: ClusterNode) -> list[Guest]:
