@@ -39,6 +39,8 @@ def cluster(directory, nodes=3, **options):
         # The model keeps the last LRM status of a dead node only if HA has been used.
         site.stage.run("pve01", "ha-manager crm-command node-maintenance disable pve01")
         site.wait(100.0)
+        # Otherwise, the newer job of VM 101 leaves no proof that VM 100 is older than its replica.
+        site.replicate(100)
         yield site
 
 
