@@ -4,24 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
-from typing import ClassVar
 
-from pvefleet.core.advice import pvefleet_step
-from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
 from pvefleet.core.stored_names import stored_as
-from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.steps import Step
 from pvefleet.features.guests.owed_steps import FailbackRecord
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import estimate, resource_steps, rule_steps
-from pvefleet.features.ha.manage_rules import ManagePlacement, require_existing
-from pvefleet.features.ha.resource_steps import HaSettings, ResourceChange, settings_of
+from pvefleet.features.ha.manage_rules import ManagePlacement
+from pvefleet.features.ha.resource_steps import ResourceChange, option_of, settings_of
 from pvefleet.features.ha.rule_request import RuleRequest, requested_group, requested_members
-from pvefleet.features.ha.rule_settings import RuleSettings, configured_groups, require_group_support, with_group
+from pvefleet.features.ha.rule_settings import RuleSettings, with_group
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.state import HaModel
 
@@ -49,33 +45,28 @@ class Premise:
 class _ManageGroup(ManagePlacement[Premise]):
     """The base class of procedures that change one HA group and its members."""
 
+    noun = "group"
+
     group: str
 
     @property
-    def summary(self) -> str:
-        return f"{self.verb} HA group {self.group}"
-
-    def new_settings(
-        self, cluster: Cluster, ha: HaModel, before: RuleSettings | None, members: Collection[str]
-    ) -> tuple[RuleSettings | None, Collection[str]]:
-        """Return the group's new settings (None to remove it) and its members. Raise if the change is invalid."""
-        raise NotImplementedError
+    def subject(self) -> str:
+        return self.group
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        ha, premise = self._change(cluster)
-        for guest in premise.guests:
-            service = ha.services.get(guest.sid)
+        for guest in self._change(cluster).guests:
+            service = cluster.ha.services.get(guest.sid)
             if service and service.state == "error":
                 message = f"cannot change HA resource {guest.sid}: it is in error state"
                 yield HA_GUEST_IN_ERROR.finding(guest.sid, message, guest=guest.sid[3:])
-            old = _group_of(guest.before)
+            old = option_of(guest.before, "group")
             if old not in ("", self.group):
                 message = f"{guest.sid} will leave HA group {old}, because a resource can be in only one group"
                 yield RULE_LOSES_GUEST.finding(old, message)
-        yield from estimate.move_findings(cluster, *self._models(cluster))
+        yield from estimate.move_findings(cluster, cluster.ha, self._changed_model(cluster))
 
     def premise(self, cluster: Cluster) -> Premise:
-        return replace(self._change(cluster)[1], promises=rule_steps.promises_for_moves(cluster, self._moves(cluster)))
+        return replace(self._change(cluster), promises=rule_steps.promises_for_moves(cluster, self._moves(cluster)))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a step for the group and one for its members, ordered so that no resource refers to a missing group."""
@@ -106,33 +97,25 @@ class _ManageGroup(ManagePlacement[Premise]):
         if lane := premise.failback.around(change, through):
             yield Lane(lane)
 
-    def _models(self, cluster: Cluster) -> tuple[HaModel, HaModel]:
-        ha, premise = self._change(cluster)
-        members = {guest.sid: _group_of(guest.after) for guest in premise.guests}
-        return ha, with_group(cluster, ha, self.group, premise.after, members)
+    def _changed_model(self, cluster: Cluster) -> HaModel:
+        premise = self._change(cluster)
+        members = {guest.sid: option_of(guest.after, "group") for guest in premise.guests}
+        return with_group(cluster, cluster.ha, self.group, premise.after, members)
 
-    def _change(self, cluster: Cluster) -> tuple[HaModel, Premise]:
-        ha = cluster.ha
-        require_group_support(ha, self.group)
-        before = configured_groups(ha, self.typed_comment).get(self.group)
-        resources = ha.resources.value
+    def _requested_members(self, cluster: Cluster, members: Collection[str]) -> Collection[str]:  # noqa: ARG002
+        """Return the resources that are in the group after the change."""
+        return ()
+
+    def _change(self, cluster: Cluster) -> Premise:
+        before, after = self._settings(cluster)
+        resources = cluster.ha.resources.value
         members = frozenset(sid for sid, resource in resources.items() if resource.group == self.group)
-        after, wanted = self.new_settings(cluster, ha, before, members)
-        changed = sorted(members.symmetric_difference(wanted))
-        guests = tuple(
-            _group_change(sid, settings_of(resources[sid]), self.group if sid in wanted else "") for sid in changed
-        )
-        return ha, Premise(resource_steps.ha_manager_node(cluster), before, after, guests)
-
-
-def _group_of(settings: HaSettings | None) -> str:
-    return dict(settings.options).get("group", "") if settings else ""
-
-
-def _group_change(sid: str, before: HaSettings, group: str) -> ResourceChange:
-    options = dict(before.options) | {"group": group}
-    after = replace(before, options=tuple(sorted((name, value) for name, value in options.items() if value)))
-    return ResourceChange(sid, sid, before, after)
+        wanted = self._requested_members(cluster, members)
+        changes = []
+        for sid in sorted(members.symmetric_difference(wanted)):
+            settings, group = settings_of(resources[sid]), self.group if sid in wanted else ""
+            changes.append(ResourceChange(sid, sid, settings, settings.with_options({"group": group})))
+        return Premise(resource_steps.ha_manager_node(cluster), before, after, tuple(changes))
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,23 +128,19 @@ class _WriteGroup(_ManageGroup):
     def typed_comment(self) -> str:
         return self.request.comment or ""
 
+    def _requested(self, cluster: Cluster, before: RuleSettings | None) -> RuleSettings:
+        return requested_group(cluster, self.request, before)
+
+    def _requested_members(self, cluster: Cluster, members: Collection[str]) -> Collection[str]:
+        return requested_members(cluster, cluster.ha, self.request, members)
+
 
 @dataclass(frozen=True, slots=True)
 class AddGroup(_WriteGroup):
-    """Create an HA group."""
+    """Create an HA group. If a group of this name exists, it must have the same settings."""
 
     name = "ha.add-group"
-    verb: ClassVar[str] = "create"
-
-    def new_settings(
-        self, cluster: Cluster, ha: HaModel, before: RuleSettings | None, members: Collection[str]
-    ) -> tuple[RuleSettings | None, Collection[str]]:
-        """Return the new group. If a group of this name exists, it must have the same settings."""
-        after = requested_group(cluster, self.request, None)
-        if before not in (None, after):
-            hint = pvefleet_step("use", TaskCall("ha.set-group", self.group), condition="to change the group")
-            raise UsageError(f"HA group {self.group} already exists with different settings", hint=hint)
-        return after, requested_members(cluster, ha, self.request, members)
+    verb = "create"
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,13 +148,7 @@ class SetGroup(_WriteGroup):
     """Change an HA group or its members. Settings that are not requested stay unchanged."""
 
     name = "ha.set-group"
-    verb: ClassVar[str] = "change"
-
-    def new_settings(
-        self, cluster: Cluster, ha: HaModel, before: RuleSettings | None, members: Collection[str]
-    ) -> tuple[RuleSettings | None, Collection[str]]:
-        require_existing("group", self.group, configured_groups(ha))
-        return requested_group(cluster, self.request, before), requested_members(cluster, ha, self.request, members)
+    verb = "change"
 
     def premise(self, cluster: Cluster) -> Premise:
         premise, setting = _WriteGroup.premise(self, cluster), self.request.failback
@@ -190,14 +163,4 @@ class RemoveGroup(_ManageGroup):
     """Remove an HA group. Its members remain HA resources and may then run on any node."""
 
     name = "ha.remove-group"
-    verb: ClassVar[str] = "remove"
-
-    def new_settings(
-        self,
-        cluster: Cluster,  # noqa: ARG002
-        ha: HaModel,
-        before: RuleSettings | None,  # noqa: ARG002
-        members: Collection[str],  # noqa: ARG002
-    ) -> tuple[RuleSettings | None, Collection[str]]:
-        require_existing("group", self.group, configured_groups(ha))
-        return None, ()
+    verb = "remove"

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
-from parsers.ha_resources_cfg import HaResource
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
@@ -13,6 +12,7 @@ from pvefleet.core.findings.ha import GUEST_BOUND_TO_ITS_NODE, HA_GUEST_IN_ERROR
 from pvefleet.core.findings.storage import SHARING_UNKNOWN
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.task_call import TaskCall
+from pvefleet.engine.consequences import with_resources
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
@@ -38,21 +38,12 @@ from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.guests.unknown_sharing import unknown_sharing_findings
 from pvefleet.features.ha import impact, resource_steps, rule_steps
 from pvefleet.features.ha.forced_stop import shutdown_finding
-from pvefleet.features.ha.resource_steps import (
-    DEFAULTS,
-    DISABLED,
-    IGNORED,
-    STARTED,
-    STOPPED,
-    HaSettings,
-    ResourceChange,
-)
+from pvefleet.features.ha.resource_steps import DISABLED, IGNORED, STARTED, STOPPED, HaSettings, ResourceChange
 from pvefleet.features.ha.rule_request import not_an_ha_resource, sid_of
 from pvefleet.features.ha.rule_steps import RuleChange
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.ha.rules import allowed_nodes_by_sid
-from pvefleet.model.ha.state import HaModel
 
 _RUN_STATE = {GuestState.RUNNING: STARTED, GuestState.STOPPED: STOPPED}
 
@@ -103,10 +94,10 @@ class _ManageGuests(Procedure[Premise]):
         yield from pending_imports.blocking_import_findings(cluster, places)
         for pending in changes:
             service = ha.services.get(pending.sid)
-            if service and service.state == "error" and pending.after and pending.after.state != DISABLED:
+            if service and service.state == "error" and pending.state not in ("", DISABLED):
                 message = f"cannot change HA resource {pending.shown}: it is in error state"
                 yield HA_GUEST_IN_ERROR.finding(pending.sid, message, guest=pending.sid[3:])
-        stopping = {change.sid for change in changes if change.after and change.after.state in (STOPPED, DISABLED)}
+        stopping = {change.sid for change in changes if change.state in (STOPPED, DISABLED)}
         running = [guest for guest in self._selected_guests(cluster) if guest.state is GuestState.RUNNING]
         if shut_down := [guest for guest in running if sid_of(guest) in stopping]:
             yield shutdown_finding(cluster.name or "cluster", shut_down)
@@ -120,7 +111,7 @@ class _ManageGuests(Procedure[Premise]):
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         running = {sid_of(guest) for guest in self._selected_guests(cluster) if guest.state is GuestState.RUNNING}
-        states = {guest.sid: guest.after.state if guest.after else IGNORED for guest in premise.guests}
+        states = {guest.sid: guest.state or IGNORED for guest in premise.guests}
         changed = [guest.sid for guest in premise.guests if not guest.before or guest.before.state != states[guest.sid]]
         lines = impact.state_change_impact(
             starting=[sid for sid in changed if states[sid] == STARTED and sid not in running],
@@ -135,13 +126,13 @@ class _ManageGuests(Procedure[Premise]):
 
         A guest whose state is unknown, such as one on a dead node, is verified only if HA is to start it.
         """
-        states = {change.sid: change.after.state for change in changes if change.after}
-        were_started = {change.sid for change in changes if change.before and change.before.state == STARTED}
+        states = {change.sid: change.state for change in changes}
+        starting = {change.sid for change in changes if change.starts}
         for guest in self._selected_guests(cluster):
             state = states.get(sid_of(guest))
             if state == IGNORED:
                 yield from guest_state.promise_unchanged([guest])
-            elif (state == STARTED and sid_of(guest) not in were_started) or (state and guest.state in _RUN_STATE):
+            elif sid_of(guest) in starting or (state and guest.state in _RUN_STATE):
                 yield GuestPromise(guest.vmid, guest.type, running=state == STARTED)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
@@ -160,7 +151,7 @@ class _ManageGuests(Procedure[Premise]):
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         """Name the command that clears the HA state ``error``, in which a failed start or shutdown ends."""
-        managed = [guest.sid for guest in outcome.premise.guests if guest.after and guest.after.state != IGNORED]
+        managed = [guest.sid for guest in outcome.premise.guests if guest.state not in ("", IGNORED)]
         if managed and outcome.incomplete and self.name in outcome.acted:
             recover = TaskCall("ha.recover", managed[0].partition(":")[2] if len(managed) == 1 else "VMID")
             yield pvefleet_step("recover it", recover, condition="If an HA resource is in error state")
@@ -177,21 +168,20 @@ class _ManageGuests(Procedure[Premise]):
             sid = sid_of(guest)
             resource = ha.resources.value.get(sid)
             before = resource_steps.settings_of(resource, self.typed_comment) if resource else None
-            after = self.new_settings(guest, before)
-            if after and after.state == STARTED and not (before and before.state == STARTED):
+            change = ResourceChange(sid, f"{sid} {guest.known_name}".rstrip(), before, self.new_settings(guest, before))
+            if change.starts:
                 require_not_held(cluster, guest.vmid)
-            if after != before:
-                changes.append(ResourceChange(sid, f"{sid} {guest.known_name}".rstrip(), before, after))
-        if ha.all_support_rules is False and any(
-            change.after and _failback(change.before) != _failback(change.after) for change in changes
-        ):
+            if change.after != before:
+                changes.append(change)
+        if ha.all_support_rules is False and any(map(_changes_failback, changes)):
             hint = pvefleet_step("set it on the group", TaskCall("ha.set-group GROUP --failback no"))
             raise Refused("Proxmox VE 8 supports failback only for HA groups, not for single resources", hint=hint)
         return tuple(changes)
 
 
-def _failback(settings: HaSettings | None) -> str:
-    return dict(settings.options).get("failback", "") if settings else ""
+def _changes_failback(change: ResourceChange) -> bool:
+    before, after = (resource_steps.option_of(settings, "failback") for settings in (change.before, change.after))
+    return change.after is not None and before != after
 
 
 def _run_state(guest: Guest) -> str:
@@ -200,13 +190,6 @@ def _run_state(guest: Guest) -> str:
         hint = "choose the requested HA state with --state"
         raise Refused(f"it is unknown whether guest {guest.vmid} is running", hint=hint)
     return _RUN_STATE[guest.state]
-
-
-def _updated_settings(before: HaSettings, state: str, options: Sequence[tuple[str, str]]) -> HaSettings:
-    """Return *before* with *state*, unless that is empty, and with *options*. An empty value deletes an option."""
-    merged = {name: value for name, value in (dict(before.options) | dict(options)).items() if value}
-    kept = {name: value for name, value in merged.items() if value != DEFAULTS.get(name)}
-    return HaSettings(state or before.state, tuple(sorted(kept.items())))
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,18 +216,18 @@ class AddGuests(_ManageGuests):
             return before
         if guest.is_template:
             raise Refused(f"guest {guest.vmid} is a template and cannot be an HA resource")
-        return _updated_settings(HaSettings(""), self.state or _run_state(guest), self.options)
+        return HaSettings(self.state or _run_state(guest)).with_options(dict(self.options))
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         yield from _ManageGuests.findings(self, cluster)
         changes = self._changes(cluster)
-        yield from _missing_replica_findings(cluster, cluster.ha, changes)
+        yield from _missing_replica_findings(cluster, changes)
         new = {change.sid for change in changes}
-        added = (guest.vmid for guest in self._selected_guests(cluster) if sid_of(guest) in new)
-        yield from unknown_sharing_findings(cluster.replication, added, SHARING_UNKNOWN)
+        added = [guest for guest in self._selected_guests(cluster) if sid_of(guest) in new]
+        yield from unknown_sharing_findings(cluster.replication, (guest.vmid for guest in added), SHARING_UNKNOWN)
         storages = cluster.storages.or_none
-        for guest in self._selected_guests(cluster):
-            if sid_of(guest) not in new or guest.conf is None or storages is None:
+        for guest in added:
+            if guest.conf is None or storages is None:
                 continue
             requirements = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
             blockers = [*requirements.node_bound, *requirements.devices]
@@ -255,19 +238,14 @@ class AddGuests(_ManageGuests):
                 yield GUEST_BOUND_TO_ITS_NODE.finding(str(guest.vmid), message, blockers[1:])
 
 
-def _missing_replica_findings(cluster: Cluster, ha: HaModel, changes: Sequence[ResourceChange]) -> Iterator[Finding]:
+def _missing_replica_findings(cluster: Cluster, changes: Sequence[ResourceChange]) -> Iterator[Finding]:
     """Yield the warnings about replicas that ``ha.status`` will show for the new resources.
 
     They need no acceptance, because a rule can restrict a guest only after it has become an HA resource.
     """
-    added = {}
-    for change in changes:
-        if change.after:
-            kind, _, vmid = change.sid.partition(":")
-            group = dict(change.after.options).get("group")
-            added[change.sid] = HaResource(change.sid, kind, int(vmid), change.after.state, group, None, None, None, "")
-    allowed = allowed_nodes_by_sid(replace(ha, resources=ha.resources.with_value({**ha.resources.value, **added})))
-    for finding in ha_replica_findings(cluster.replication, added.values(), allowed):
+    ha = with_resources(cluster.ha, (change.update for change in changes))
+    added = [ha.resources.value[change.sid] for change in changes]
+    for finding in ha_replica_findings(cluster.replication, added, allowed_nodes_by_sid(ha)):
         yield replace(finding, acceptable=False)
 
 
@@ -292,7 +270,7 @@ class SetGuests(_ManageGuests):
     def new_settings(self, guest: Guest, before: HaSettings | None) -> HaSettings | None:
         if before is None:
             raise not_an_ha_resource(guest.vmid)
-        return _updated_settings(before, self.state, self.options)
+        return replace(before, state=self.state or before.state).with_options(dict(self.options))
 
     def premise(self, cluster: Cluster) -> Premise:
         premise, setting = _ManageGuests.premise(self, cluster), dict(self.options).get("failback")
@@ -372,27 +350,27 @@ class RemoveGuests(_ManageGuests):
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         yield from _ManageGuests.findings(self, cluster)
-        ha, changes = cluster.ha, self._changes(cluster)
+        removed = {change.sid for change in self._changes(cluster)}
         changed = {rule_change.name: rule_change.after for rule_change in self._rules(cluster)}
-        for rule, members in resource_steps.rules_listing(ha, (change.sid for change in changes)).items():
-            names = ", ".join(members)
-            message = f"{names} will be removed from HA rule {rule}"
-            if rule not in changed:
-                message = f"HA rule {rule} has a conflict and cannot be changed, so it will still list {names}"
-            elif changed[rule] is None:
+        for rule in cluster.ha.rules.value:
+            names = ", ".join(sid for sid in rule.resources if sid in removed)
+            if not names:
+                continue
+            message = f"{names} will be removed from HA rule {rule.id}"
+            if rule.id not in changed:
+                message = f"HA rule {rule.id} has a conflict and cannot be changed, so it will still list {names}"
+            elif changed[rule.id] is None:
                 message += "; the rule will be deleted because too few resources remain"
-            yield RULE_LOSES_GUEST.finding(rule, message)
+            yield RULE_LOSES_GUEST.finding(rule.id, message)
 
     def premise(self, cluster: Cluster) -> Premise:
         return replace(_ManageGuests.premise(self, cluster), rules=self._rules(cluster))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Change the rules first, because ``ha-manager`` refuses to change a rule that lists a non-HA guest."""
-        rule_changes = rule_steps.removal_steps(premise.rules, through=premise.through)
+        rule_changes = rule_steps.change_rule_steps(premise.rules, through=premise.through, together=True)
         for lane in _ManageGuests.lanes(self, premise):
             yield Lane((*rule_changes, *lane.steps))
 
     def _rules(self, cluster: Cluster) -> tuple[RuleChange, ...]:
-        return rule_steps.rule_changes_for_removal(
-            cluster, cluster.ha, [change.sid for change in self._changes(cluster)]
-        )
+        return rule_steps.rule_changes_for_removal(cluster, [change.sid for change in self._changes(cluster)])

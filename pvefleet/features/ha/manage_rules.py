@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import ClassVar, TypeVar
+from typing import ClassVar, Literal, TypeVar
 
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
@@ -32,7 +32,7 @@ from pvefleet.features.ha.resource_steps import ha_manager_node
 from pvefleet.features.ha.rule_compliance import evaluate_rules
 from pvefleet.features.ha.rule_findings import rule_findings
 from pvefleet.features.ha.rule_request import RuleRequest, requested_rule
-from pvefleet.features.ha.rule_settings import RuleSettings, configured_rules, require_rule_support, with_rules
+from pvefleet.features.ha.rule_settings import RuleSettings, configured_settings, require_support, with_rules
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_conflicts import abbreviate_names
 from pvefleet.model.ha.rules import resolve_rules
@@ -65,7 +65,17 @@ class ManagePlacement(Procedure[_P]):
     """The base class of procedures that change one HA rule or group, and so may move guests."""
 
     reads = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION, ROOM, TRANSFER_NETWORKS, ZFS, BANDWIDTH_LIMITS})
-    verb: ClassVar[str]
+    verb: ClassVar[Literal["create", "change", "remove"]]
+    noun: ClassVar[Literal["rule", "group"]]
+
+    @property
+    def subject(self) -> str:
+        """The name of the rule or group."""
+        raise NotImplementedError
+
+    @property
+    def summary(self) -> str:
+        return f"{self.verb} HA {self.noun} {self.subject}"
 
     @property
     def typed_comment(self) -> str:
@@ -78,12 +88,35 @@ class ManagePlacement(Procedure[_P]):
     def plan_details(self, premise: _P | None, cluster: Cluster) -> Details:  # noqa: ARG002
         return Details(guests=self._moves(cluster))
 
+    def _requested(self, cluster: Cluster, before: RuleSettings | None) -> RuleSettings | None:  # noqa: ARG002
+        """Return *before* with the requested changes, or None to remove the rule or group."""
+        return None
+
+    def _settings(self, cluster: Cluster) -> tuple[RuleSettings | None, RuleSettings | None]:
+        """Return the settings before and after the change. Raise if the change is invalid."""
+        noun, name = self.noun, self.subject
+        require_support(cluster.ha, name, group=noun == "group")
+        existing = configured_settings(cluster.ha, self.typed_comment, group=noun == "group")
+        before = existing.get(name)
+        if self.verb == "create":
+            after = self._requested(cluster, None)
+            if before not in (None, after):
+                hint = pvefleet_step("use", TaskCall(f"ha.set-{noun}", name), condition=f"to change the {noun}")
+                raise UsageError(f"HA {noun} {name} already exists with different settings", hint=hint)
+            return before, after
+        if before is None:
+            others = (
+                f"existing {noun}s: {', '.join(sorted(existing))}" if existing else f"the cluster has no HA {noun}s"
+            )
+            raise UsageError(f"HA {noun} {name} does not exist", hint=others)
+        return before, self._requested(cluster, before)
+
     def _moves(self, cluster: Cluster) -> tuple[GuestMove, ...]:
         """Return the guests that HA would move because of the change."""
-        return estimate.predicted_moves(cluster, *self._models(cluster))
+        return estimate.predicted_moves(cluster, cluster.ha, self._changed_model(cluster))
 
-    def _models(self, cluster: Cluster) -> tuple[HaModel, HaModel]:
-        """Return the HA model before and after the change."""
+    def _changed_model(self, cluster: Cluster) -> HaModel:
+        """Return the HA model after the change."""
         raise NotImplementedError
 
 
@@ -91,20 +124,17 @@ class ManagePlacement(Procedure[_P]):
 class _ManageRule(ManagePlacement[Premise]):
     """The base class of procedures that change one HA rule."""
 
+    noun = "rule"
+
     rule: str
 
     @property
-    def summary(self) -> str:
-        return f"{self.verb} HA rule {self.rule}"
-
-    def new_settings(self, cluster: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
-        """Return the rule's new settings, or None to remove it. Raise if the change is invalid."""
-        raise NotImplementedError
+    def subject(self) -> str:
+        return self.rule
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        ha, _, after = self._change(cluster)
-        changed = with_rules(cluster, ha, {self.rule: after})
-        yield from conflict_findings(ha, changed, self.rule if after else "")
+        ha, changed = cluster.ha, self._changed_model(cluster)
+        yield from conflict_findings(ha, changed, "" if self.verb == "remove" else self.rule)
         yield from (
             finding
             for finding in rule_findings(changed, evaluate_rules(changed), cluster.membership)
@@ -113,15 +143,10 @@ class _ManageRule(ManagePlacement[Premise]):
         yield from estimate.move_findings(cluster, ha, changed)
 
     def premise(self, cluster: Cluster) -> Premise:
-        ha, before, after = self._change(cluster)
-        unmanaged = tuple(sid for sid in (before.guests if before else ()) if sid not in ha.resources.value)
-        return Premise(
-            ha_manager_node(cluster),
-            before,
-            after,
-            unmanaged,
-            rule_steps.promises_for_moves(cluster, self._moves(cluster)),
-        )
+        before, after = self._settings(cluster)
+        unmanaged = tuple(sid for sid in (before.guests if before else ()) if sid not in cluster.ha.resources.value)
+        promises = rule_steps.promises_for_moves(cluster, self._moves(cluster))
+        return Premise(ha_manager_node(cluster), before, after, unmanaged, promises)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         if premise.before != premise.after:
@@ -136,15 +161,9 @@ class _ManageRule(ManagePlacement[Premise]):
             )
             yield Lane((step, *guest_state.verification_step(premise.promises)))
 
-    def _models(self, cluster: Cluster) -> tuple[HaModel, HaModel]:
-        ha, _, after = self._change(cluster)
-        return ha, with_rules(cluster, ha, {self.rule: after})
-
-    def _change(self, cluster: Cluster) -> tuple[HaModel, RuleSettings | None, RuleSettings | None]:
-        ha = cluster.ha
-        require_rule_support(ha, self.rule)
-        before = configured_rules(ha, self.typed_comment).get(self.rule)
-        return ha, before, self.new_settings(cluster, ha, before)
+    def _changed_model(self, cluster: Cluster) -> HaModel:
+        _, after = self._settings(cluster)
+        return with_rules(cluster, cluster.ha, {self.rule: after})
 
 
 def conflict_findings(current: HaModel, changed: HaModel, rule: str = "") -> Iterator[Finding]:
@@ -189,9 +208,12 @@ class _WriteRule(_ManageRule):
     def typed_comment(self) -> str:
         return self.request.comment or ""
 
+    def _requested(self, cluster: Cluster, before: RuleSettings | None) -> RuleSettings:
+        return requested_rule(cluster, cluster.ha, self.rule, self.request, before)
+
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         yield from _ManageRule.findings(self, cluster)
-        _, _, after = self._change(cluster)
+        _, after = self._settings(cluster)
         if len(self.request.prefer) > 1 and after and not any(priority for _, priority in after.nodes):
             message = (
                 f"all nodes of HA rule {self.rule} get equal priority, because one of its resources is in a resource "
@@ -202,18 +224,10 @@ class _WriteRule(_ManageRule):
 
 @dataclass(frozen=True, slots=True)
 class AddRule(_WriteRule):
-    """Create an HA rule."""
+    """Create an HA rule. If a rule of this name exists, it must have the same settings."""
 
     name = "ha.add-rule"
-    verb: ClassVar[str] = "create"
-
-    def new_settings(self, cluster: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
-        """Return the new rule. If a rule of this name exists, it must have the same settings."""
-        after = requested_rule(cluster, ha, self.rule, self.request, None)
-        if before not in (None, after):
-            hint = pvefleet_step("use", TaskCall("ha.set-rule", self.rule), condition="to change the rule")
-            raise UsageError(f"HA rule {self.rule} already exists with different settings", hint=hint)
-        return after
+    verb = "create"
 
 
 @dataclass(frozen=True, slots=True)
@@ -221,11 +235,7 @@ class SetRule(_WriteRule):
     """Change an HA rule. Settings that are not requested stay unchanged."""
 
     name = "ha.set-rule"
-    verb: ClassVar[str] = "change"
-
-    def new_settings(self, cluster: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
-        require_existing("rule", self.rule, configured_rules(ha))
-        return requested_rule(cluster, ha, self.rule, self.request, before)
+    verb = "change"
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,15 +243,4 @@ class RemoveRule(_ManageRule):
     """Remove an HA rule. Its guests remain HA resources."""
 
     name = "ha.remove-rule"
-    verb: ClassVar[str] = "remove"
-
-    def new_settings(self, cluster: Cluster, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:  # noqa: ARG002
-        require_existing("rule", self.rule, configured_rules(ha))
-        return None
-
-
-def require_existing(kind: str, name: str, configured: Mapping[str, RuleSettings]) -> None:
-    """Raise a UsageError that lists the existing rules or groups if *name* is not among them."""
-    if name not in configured:
-        hint = f"existing {kind}s: {', '.join(sorted(configured))}" if configured else f"the cluster has no HA {kind}s"
-        raise UsageError(f"HA {kind} {name} does not exist", hint=hint)
+    verb = "remove"

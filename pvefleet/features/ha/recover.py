@@ -38,11 +38,10 @@ from pvefleet.features.ha.resource_steps import (
     revert_of,
     settings_checks,
 )
-from pvefleet.features.ha.rule_settings import require_group_support, require_rule_support
+from pvefleet.features.ha.rule_settings import require_support
 from pvefleet.features.ha.rule_steps import RuleChange
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
-from pvefleet.model.ha.rule_kinds import RuleKind
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
 
 _START_TIMEOUT = 300.0
@@ -117,21 +116,15 @@ class RecoverGuest(Procedure[Premise]):
             places = pending_imports.ha_start_places(cluster, (resource.guest.vmid,))
             yield from pending_imports.blocking_import_findings(cluster, places)
         if self.way in (RESTART, STOP) and resource.guest.state is GuestState.RUNNING:
-            yield GUESTS_SHUT_DOWN_BY_HA.finding(
-                cluster.name or "cluster",
-                f"HA will shut down {resource.label}",
-                fix=(
-                    pvefleet_step(
-                        "", TaskCall("ha.recover {guests} --way keep"), condition="To keep the guest running instead"
-                    ),
-                ),
-                guests=resource.guest.vmid,
-            )
+            keep = TaskCall("ha.recover {guests} --way keep")
+            fix = (pvefleet_step("", keep, condition="To keep the guest running instead"),)
+            message = f"HA will shut down {resource.label}"
+            yield GUESTS_SHUT_DOWN_BY_HA.finding(cluster.name or "cluster", message, fix=fix, guests=guest.vmid)
 
     def premise(self, cluster: Cluster) -> Premise:
         """Record the resource's state. Raise if it needs no recovery or if the method does not apply to it."""
         resource = diagnose_resource(cluster, self.guest)
-        if resource.stuck_state is None:
+        if not resource.is_stuck:
             raise NothingToDo(f"HA resource {resource.label} is not in error or recovery state")
         if self.way not in {method.name for method in recovery_methods(cluster, resource)}:
             hint = pvefleet_step("list the recovery options", TaskCall("ha.recover", self.guest, "--plan"))
@@ -186,7 +179,7 @@ def _verification(premise: Premise, *, running: bool) -> tuple[Step, ...]:
 def _relaxed_rule_changes(cluster: Cluster, resource: StuckResource) -> tuple[RuleChange, ...]:
     relaxation = smallest_relaxation(cluster, resource)
     for rule in relaxation.changes if relaxation else ():
-        (require_group_support if rule.before.type == RuleKind.GROUP else require_rule_support)(resource.ha, rule.name)
+        require_support(cluster.ha, rule.name, group=rule.before.is_group)
     return relaxation.changes if relaxation else ()
 
 
@@ -198,17 +191,7 @@ def _relax_rule_steps(premise: Premise) -> tuple[Step, ...]:
         partial(is_not_running_anywhere, vmid=premise.vmid),
         partial(pending_imports.no_import_where_ha_starts, vmids=(premise.vmid,)),
     )
-    return tuple(
-        rule_steps.change_rule_step(
-            rule.name,
-            rule.before,
-            rule.after,
-            through=premise.through,
-            unmanaged=rule.unmanaged,
-            gate=gate,
-        )
-        for rule in premise.rules
-    )
+    return rule_steps.change_rule_steps(premise.rules, through=premise.through, gate=gate)
 
 
 def _reset_step(premise: Premise, start: ActionStep | None = None) -> ActionStep:
@@ -316,7 +299,7 @@ def is_resource_reset(cluster: Cluster, *, sid: str) -> Verdict:
 
 def is_not_running_anywhere(cluster: Cluster, *, vmid: int) -> Verdict:
     """Check that no node reports a process of the guest. HA considers its node fenced and would start it again."""
-    running_on = [node.name for node in cluster.responding_nodes if cluster.has_process(vmid, on=node.name).is_yes]
+    running_on = cluster.nodes_with_process.get(vmid)
     return unmet(f"guest {vmid} is running on {running_on[0]}") if running_on else MET
 
 

@@ -56,7 +56,7 @@ def _report(
     )
     journal_texts = {journal.node: journal.value.text for journal in journals if journal.value}
     findings = [
-        *manager_findings(cluster, resource.ha, cluster.subject),
+        *manager_findings(cluster, cluster.ha, cluster.subject),
         *unreachable_node_findings(cluster, cluster.membership),
     ]
     # A node that is down is often the reason for running this command, so it must not affect the exit code.

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from enum import StrEnum
 
 from pvefleet.core.advice import fix_text
 from pvefleet.core.errors import Refused, UsageError
@@ -24,7 +23,7 @@ from pvefleet.features.ha.estimate import estimate_placement
 from pvefleet.features.ha.forecast import OutcomeKind
 from pvefleet.features.ha.resource_steps import HaSettings, settings_of
 from pvefleet.features.ha.rule_request import not_an_ha_resource, sid_of
-from pvefleet.features.ha.rule_settings import configured_groups, configured_rules, with_group, with_rules
+from pvefleet.features.ha.rule_settings import configured_settings, with_settings
 from pvefleet.features.ha.rule_steps import RuleChange
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.listing import COPY_READS
@@ -37,28 +36,18 @@ from pvefleet.model.ha.state import HaModel
 READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, ROOM, *COPY_READS})
 
 
-class StuckState(StrEnum):
-    """The CRM states in which a resource is stuck."""
-
-    ERROR = "error"
-    RECOVERY = "recovery"
-
-
 @dataclass(frozen=True, slots=True)
 class StuckResource:
     """An HA resource that may need recovery.
 
     Attributes:
-        stuck_state: the state in which the resource is stuck; None if HA manages it normally.
         state: the state in the manager status; empty if the CRM does not know the resource.
         crm_node: the node on which the CRM expects the guest. It may differ from the node that has its configuration.
         failed_nodes: the nodes on which the guest failed to start.
     """
 
-    ha: HaModel
     guest: Guest
     settings: HaSettings
-    stuck_state: StuckState | None
     state: str
     crm_node: str
     failed_nodes: tuple[str, ...]
@@ -74,9 +63,14 @@ class StuckResource:
         return f"{self.sid} {self.guest.known_name}".rstrip()
 
     @property
+    def is_stuck(self) -> bool:
+        """Whether the resource is in a state that HA does not leave by itself."""
+        return self.state in ("error", "recovery")
+
+    @property
     def is_misplaced(self) -> bool:
         """Whether the guest was moved manually, so that HA still looks for it on its old node."""
-        return self.stuck_state is StuckState.ERROR and self.crm_node != self.guest.node
+        return self.state == "error" and self.crm_node != self.guest.node
 
 
 def diagnose_resource(cluster: Cluster, selector: str) -> StuckResource:
@@ -92,13 +86,10 @@ def diagnose_resource(cluster: Cluster, selector: str) -> StuckResource:
     resource, service = ha.resources.value.get(sid_of(guest)), ha.services.get(sid_of(guest))
     if resource is None:
         raise not_an_ha_resource(guest.vmid)
-    state = service.state if service else ""
     return StuckResource(
-        ha=ha,
         guest=guest,
         settings=settings_of(resource),
-        stuck_state=StuckState(state) if state in set(StuckState) else None,
-        state=state,
+        state=service.state if service else "",
         crm_node=service.node if service else guest.node,
         failed_nodes=tuple(dict.fromkeys(service.failed_nodes)) if service else (),
     )
@@ -125,16 +116,19 @@ def smallest_relaxation(cluster: Cluster, resource: StuckResource) -> RuleRelaxa
 
     A change of a single rule is preferred to a change of all rules together.
     """
-    current = estimate_placement(cluster, resource.ha).outcomes.get(resource.sid)
+    current = estimate_placement(cluster, cluster.ha).outcomes.get(resource.sid)
     if current is None or current.kind is not OutcomeKind.STUCK:
         return None
-    options_per_rule = [
-        tuple(_relaxations_of(cluster, resource.ha, rule)) for rule in _restricting_rules(resource.ha, resource.sid)
-    ]
-    single = [(change,) for changes in options_per_rule for change in changes]
+    options_per_rule = [tuple(_relaxations_of(cluster, rule)) for rule in _restricting_rules(cluster.ha, resource.sid)]
+    candidates: list[tuple[RuleChange, ...]] = [(change,) for changes in options_per_rule for change in changes]
+    if len(options_per_rule) > 1:
+        candidates.append(tuple(first for first, *_ in options_per_rule))
     relaxations = []
-    for changes in (*single, *((tuple(first for first, *_ in options_per_rule),) if len(options_per_rule) > 1 else ())):
-        outcome = estimate_placement(cluster, _with_changes(cluster, resource.ha, changes)).outcomes.get(resource.sid)
+    for changes in candidates:
+        ha = cluster.ha
+        for change in changes:
+            ha = with_settings(cluster, ha, name=change.name, settings=change.after, group=change.before.is_group)
+        outcome = estimate_placement(cluster, ha).outcomes.get(resource.sid)
         if outcome and outcome.kind is OutcomeKind.RECOVERED:
             blocker, loses_data = _blocker_and_data_loss(cluster, resource.guest, outcome.target)
             relaxations.append(RuleRelaxation(changes, outcome.target, blocker, loses_data))
@@ -151,33 +145,24 @@ def _restricting_rules(ha: HaModel, sid: str) -> Iterator[Constraint]:
                 yield rule
 
 
-def _relaxations_of(cluster: Cluster, ha: HaModel, rule: Constraint) -> Iterator[RuleChange]:
+def _relaxations_of(cluster: Cluster, rule: Constraint) -> Iterator[RuleChange]:
     """Yield the possible relaxations of a rule.
 
     A resource affinity rule is disabled. A node affinity rule or group is made non-strict, after which HA may choose
     any node, or it gets one more node, which suits a guest whose disks exist only there.
     """
-    before = (configured_groups if rule.kind is RuleKind.GROUP else configured_rules)(ha)[rule.name]
+    ha = cluster.ha
+    before = configured_settings(ha, group=rule.kind is RuleKind.GROUP)[rule.name]
     unmanaged = tuple(sid for sid in before.guests if sid not in ha.resources.value)
     if rule.kind is RuleKind.RESOURCE_AFFINITY:
-        yield RuleChange(rule.name, before, before.with_options({"disable": "1"}), unmanaged)
+        yield RuleChange(rule.name, before, before.with_options({"disable": True}), unmanaged)
         return
-    yield RuleChange(rule.name, before, before.with_options({"strict": "", "restricted": ""}), unmanaged)
+    yield RuleChange(rule.name, before, before.with_options({"strict": False, "restricted": False}), unmanaged)
     if rule.positive:
         lowest = min((priority for _, priority in before.nodes), default=0)
-        names = cluster.names
         for node in sorted(ha.available_nodes.value.difference(rule.target_nodes(ha.nodes))):
-            nodes = tuple(sorted((*before.nodes, (names.in_cluster(node), lowest))))
+            nodes = tuple(sorted((*before.nodes, (cluster.names.in_cluster(node), lowest))))
             yield RuleChange(rule.name, before, replace(before, nodes=nodes), unmanaged)
-
-
-def _with_changes(cluster: Cluster, ha: HaModel, changes: Sequence[RuleChange]) -> HaModel:
-    for change in changes:
-        if change.before.type == RuleKind.GROUP:
-            ha = with_group(cluster, ha, change.name, change.after, {})
-        else:
-            ha = with_rules(cluster, ha, {change.name: change.after})
-    return ha
 
 
 def _blocker_and_data_loss(cluster: Cluster, guest: Guest, target: str) -> tuple[str, bool]:
@@ -194,9 +179,9 @@ def _blocker_and_data_loss(cluster: Cluster, guest: Guest, target: str) -> tuple
 
 def stuck_reasons(cluster: Cluster, resource: StuckResource) -> Iterator[str]:
     """Yield a clause for each cause of the resource's problem that the cluster's state shows."""
-    if resource.stuck_state is StuckState.RECOVERY:
+    if resource.state == "recovery":
         yield f"{resource.crm_node} was fenced"
-        outcome = estimate_placement(cluster, resource.ha).outcomes.get(resource.sid)
+        outcome = estimate_placement(cluster, cluster.ha).outcomes.get(resource.sid)
         if outcome and outcome.kind is OutcomeKind.STUCK:
             yield f"no recovery node is available: {outcome.reason}"
         elif outcome and outcome.kind is OutcomeKind.RECOVERED:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.ha.forced_stop import shutdown_warning
-from pvefleet.features.ha.recover_diagnosis import RuleRelaxation, StuckResource, StuckState, smallest_relaxation
+from pvefleet.features.ha.recover_diagnosis import RuleRelaxation, StuckResource, smallest_relaxation
 from pvefleet.features.ha.recover_report import HaRecoveryMethod
 from pvefleet.features.ha.rule_steps import RuleChange, describe_rule
 from pvefleet.model.cluster import Cluster
@@ -19,13 +19,9 @@ KEEP, RESTART, STOP, WIDEN, REMOVE = "keep", "restart", "stop", "widen", "remove
 
 def recovery_methods(cluster: Cluster, resource: StuckResource) -> tuple[HaRecoveryMethod, ...]:
     """Return the recovery methods for a resource, the least disruptive first; none if it needs no recovery."""
-    if resource.stuck_state is None:
+    if not resource.is_stuck:
         return ()
-    methods = (
-        _methods_for_error(resource)
-        if resource.stuck_state is StuckState.ERROR
-        else _methods_for_recovery(cluster, resource)
-    )
+    methods = _methods_for_error(resource) if resource.state == "error" else _methods_for_recovery(cluster, resource)
     action = "remove the guest from HA without starting or stopping it"
     return (*methods, _method(resource, REMOVE, action, "HA no longer restarts or recovers the guest"))
 
@@ -61,7 +57,7 @@ def _methods_for_error(resource: StuckResource) -> Iterator[HaRecoveryMethod]:
 
 def _methods_for_recovery(cluster: Cluster, resource: StuckResource) -> Iterator[HaRecoveryMethod]:
     vmid, lost = resource.guest.vmid, resource.guest.node
-    for node, state in sorted(resource.ha.node_states.items()):
+    for node, state in sorted(cluster.ha.node_states.items()):
         if state == "maintenance":
             action = f"disable maintenance mode on {node}, if the HA rules allow that node"
             yield HaRecoveryMethod(
@@ -74,12 +70,8 @@ def _methods_for_recovery(cluster: Cluster, resource: StuckResource) -> Iterator
         return
     relaxation = smallest_relaxation(cluster, resource)
     if relaxation and not relaxation.blocker:
-        yield _method(
-            resource,
-            WIDEN,
-            "; ".join(map(_describe_rule_change, relaxation.changes)),
-            relaxation_impact(resource, relaxation),
-        )
+        action = "; ".join(map(_describe_rule_change, relaxation.changes))
+        yield _method(resource, WIDEN, action, relaxation_impact(resource, relaxation))
     yield _manual_failover_method(resource)
     impact = f"even when {lost} is back, the guest stays down until you run {PROGRAM} ha.set {vmid} --state started"
     yield _method(resource, STOP, f"cancel the recovery and leave the guest stopped on {lost}", impact)
@@ -93,7 +85,7 @@ def _manual_failover_method(resource: StuckResource) -> HaRecoveryMethod:
 
 
 def _describe_rule_change(rule: RuleChange) -> str:
-    label = f"HA {'group' if rule.before.type == RuleKind.GROUP else 'rule'} {rule.name}"
+    label = f"HA {'group' if rule.before.is_group else 'rule'} {rule.name}"
     if rule.after is None or rule.before.type == RuleKind.RESOURCE_AFFINITY:
         return f"disable {label} ({describe_rule(rule.before)})"
     if rule.after.nodes == rule.before.nodes:

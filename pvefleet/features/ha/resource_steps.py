@@ -20,7 +20,7 @@ from pvefleet.engine.targets import Access, resource_targets
 from pvefleet.features.guests.steps import pending_imports
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.ha.state import HaModel, requested_state_of
+from pvefleet.model.ha.state import requested_state_of
 from pvefleet.model.nodes.releases import pve_release
 from pvefleet.model.runs.storage import prefer_writable
 from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
@@ -61,7 +61,18 @@ class HaSettings:
     @property
     def comment(self) -> str:
         """The comment that the operator has typed, or the placeholder for an existing comment; empty for none."""
-        return dict(self.options).get("comment", "")
+        return option_of(self, "comment")
+
+    def with_options(self, changes: Mapping[str, str]) -> HaSettings:
+        """Return a copy with these options changed. An empty value deletes an option."""
+        merged = dict(self.options) | dict(changes)
+        kept = {name: value for name, value in merged.items() if value not in ("", DEFAULTS.get(name))}
+        return replace(self, options=tuple(sorted(kept.items())))
+
+
+def option_of(settings: HaSettings | None, name: str) -> str:
+    """Return the value of an option; empty if it has its default, or if the guest is not an HA resource."""
+    return dict(settings.options).get(name, "") if settings else ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +89,24 @@ class ResourceChange:
     shown: str
     before: HaSettings | None
     after: HaSettings | None
+
+    @property
+    def state(self) -> str:
+        """The new requested state; empty if the guest is removed from HA."""
+        return self.after.state if self.after else ""
+
+    @property
+    def starts(self) -> bool:
+        """Whether the requested state changes to ``started``."""
+        return self.state == STARTED and not (self.before and self.before.state == STARTED)
+
+    @property
+    def update(self) -> ResourceUpdate:
+        """What the change means for the placement of the guest."""
+        if self.after is None:
+            return ResourceUpdate(self.sid, IGNORED)
+        failback, group = option_of(self.after, "failback") != "0", option_of(self.after, "group")
+        return ResourceUpdate(self.sid, self.state, failback, group)
 
 
 def settings_of(resource: HaResource, wanted: str = "", replaced: str | None = None) -> HaSettings:
@@ -163,18 +192,12 @@ def _comment_of(settings: HaSettings | None) -> str | None:
 
 def state_checks(guests: Sequence[ResourceChange]) -> tuple[Check, ...]:
     """Return the checks that the CRM has brought *guests* into their new states."""
-    return tuple(
-        partial(has_reached_state, sid=guest.sid, state=guest.after.state if guest.after else "") for guest in guests
-    )
+    return tuple(partial(has_reached_state, sid=guest.sid, state=guest.state) for guest in guests)
 
 
 def started_vmids(guests: Iterable[ResourceChange]) -> tuple[int, ...]:
     """Return the guests whose requested state changes to ``started``."""
-    return tuple(
-        int(guest.sid.partition(":")[2])
-        for guest in guests
-        if guest.after and guest.after.state == STARTED and not (guest.before and guest.before.state == STARTED)
-    )
+    return tuple(int(guest.sid.partition(":")[2]) for guest in guests if guest.starts)
 
 
 def change_resources_step(
@@ -194,7 +217,7 @@ def change_resources_step(
 
     *gate* adds checks. *done* replaces :func:`settings_checks`, and *settled* replaces :func:`state_checks`.
     """
-    stops = any(guest.after and guest.after.state in (STOPPED, DISABLED) for guest in guests)
+    stops = any(guest.state in (STOPPED, DISABLED) for guest in guests)
     started = started_vmids(guests)
     no_import = (partial(pending_imports.no_import_where_ha_starts, vmids=started),) if started else ()
     default_timeout = (_STOP_TIMEOUT if stops else _STEP_TIMEOUT) + options.get("stable_for", 0.0)
@@ -205,20 +228,13 @@ def change_resources_step(
         continues_after_failure=True,
         act=tuple(_commands(guests, through)),
         targets=resource_targets((guest.sid for guest in guests), Access.INTERRUPTS if stops else Access.USES),
-        consequences=Consequences(resources=tuple(map(_update_of, guests))),
+        consequences=Consequences(resources=tuple(guest.update for guest in guests)),
         done=tuple(done) or settings_checks(guests),
         settled=tuple(settled) or state_checks(guests),
         timeout=timeout or default_timeout,
         diagnosis=diagnosis,
         **options,
     )
-
-
-def _update_of(guest: ResourceChange) -> ResourceUpdate:
-    if guest.after is None:
-        return ResourceUpdate(guest.sid, IGNORED)
-    options = dict(guest.after.options)
-    return ResourceUpdate(guest.sid, guest.after.state, options.get("failback") != "0", options.get("group", ""))
 
 
 def _commands(guests: Sequence[ResourceChange], through: str) -> Iterable[Command]:
@@ -248,10 +264,3 @@ def _commands(guests: Sequence[ResourceChange], through: str) -> Iterable[Comman
 
 def _describe_settings(settings: HaSettings) -> str:
     return ", ".join((settings.state, *(f"{name} {value}" for name, value in settings.options)))
-
-
-def rules_listing(view: HaModel, sids: Iterable[str]) -> Mapping[str, tuple[str, ...]]:
-    """Map each rule that lists any of *sids* to those of them that it lists."""
-    wanted = frozenset(sids)
-    named = {rule.id: tuple(sid for sid in rule.resources if sid in wanted) for rule in view.rules.value}
-    return {name: members for name, members in named.items() if members}

@@ -100,14 +100,15 @@ def requested_rule(
     if not settings.guests:
         hint = pvefleet_step("remove the rule instead", TaskCall("ha.remove-rule", name))
         raise UsageError(f"HA rule {name} would have no resources left", hint=hint)
-    settings = settings.with_options(_options(request))
-    if request.prefer or request.avoid:
-        negative = bool(request.avoid) and _all_support_negative_rules(cluster)
-        nodes = requested_nodes(
-            cluster, request, equal_priority=has_resource_affinity(view, settings.guests), negative=negative
-        )
-        return replace(settings, nodes=nodes).with_options({"affinity": NEGATIVE if negative else ""})
-    return settings
+    options = {"comment": request.comment, "disable": request.disabled, "strict": request.strict}
+    if not (request.prefer or request.avoid):
+        return settings.with_options(options | {"affinity": request.affinity or None})
+    negative = bool(request.avoid) and _all_support_negative_rules(cluster)
+    resource_rules = (rule for rule in all_constraints(view) if rule.kind is RuleKind.RESOURCE_AFFINITY)
+    in_resource_rules = {sid for rule in resource_rules if not rule.disabled for sid in rule.resources}
+    equal_priority = not in_resource_rules.isdisjoint(settings.guests)
+    nodes = requested_nodes(cluster, request, equal_priority=equal_priority, negative=negative)
+    return replace(settings, nodes=nodes).with_options(options | {"affinity": NEGATIVE if negative else ""})
 
 
 def requested_group(cluster: Cluster, request: RuleRequest, before: RuleSettings | None) -> RuleSettings:
@@ -115,27 +116,8 @@ def requested_group(cluster: Cluster, request: RuleRequest, before: RuleSettings
     settings = before or RuleSettings(RuleKind.GROUP, (), ())
     if request.prefer or request.avoid:
         settings = replace(settings, nodes=requested_nodes(cluster, request))
-    wanted = {
-        "comment": request.comment,
-        "restricted": _flag(request.strict),
-        "nofailback": _flag(None if request.failback is None else not request.failback),
-    }
-    return settings.with_options({name: value for name, value in wanted.items() if value is not None})
-
-
-def _options(request: RuleRequest) -> dict[str, str]:
-    """Return the rule options that change. An empty value deletes an option."""
-    wanted = {
-        "comment": request.comment,
-        "disable": _flag(request.disabled),
-        "strict": _flag(request.strict),
-        "affinity": request.affinity or None,
-    }
-    return {name: value for name, value in wanted.items() if value is not None}
-
-
-def _flag(wanted: bool | None) -> str | None:
-    return None if wanted is None else "1" if wanted else ""
+    nofailback = None if request.failback is None else not request.failback
+    return settings.with_options({"comment": request.comment, "restricted": request.strict, "nofailback": nofailback})
 
 
 def _require_matching_type(name: str, request: RuleRequest, rule: RuleSettings) -> None:
@@ -165,14 +147,6 @@ def requested_members(cluster: Cluster, view: HaModel, request: RuleRequest, bef
     return sids.difference(
         map(sid_of, match_guests(cluster, parse(request.drop_guests)).guests) if request.drop_guests else ()
     )
-
-
-def has_resource_affinity(view: HaModel, guests: Collection[str]) -> bool:
-    """Return whether any of *guests* is in a resource affinity rule, which requires equal node priorities."""
-    resource_rules = (
-        rule for rule in all_constraints(view) if rule.kind is RuleKind.RESOURCE_AFFINITY and not rule.disabled
-    )
-    return any(not set(guests).isdisjoint(rule.resources) for rule in resource_rules)
 
 
 def requested_nodes(

@@ -41,45 +41,49 @@ class RuleSettings:
         """The comment that the operator has typed, or the placeholder for an existing comment; empty for none."""
         return dict(self.options).get("comment", "")
 
-    def with_options(self, changes: Mapping[str, str]) -> RuleSettings:
-        """Return a copy with these options changed. An empty value deletes an option."""
-        merged = {name: value for name, value in {**dict(self.options), **changes}.items() if value}
+    @property
+    def is_group(self) -> bool:
+        """Whether these are the settings of an HA group of Proxmox VE 8."""
+        return self.type == RuleKind.GROUP
+
+    def with_options(self, changes: Mapping[str, str | bool | None]) -> RuleSettings:
+        """Return a copy with these options changed. None keeps an option, and False or an empty text deletes it."""
+        given = {name: value for name, value in changes.items() if value is not None}
+        merged = {
+            name: "1" if value is True else value for name, value in (dict(self.options) | given).items() if value
+        }
         return replace(self, options=tuple(sorted(merged.items())))
 
 
-def configured_rules(view: HaModel, wanted: str = "", replaced: str | None = None) -> Mapping[str, RuleSettings]:
-    """Return the settings of every rule by name, or raise Refused. See :func:`withhold` for the other arguments."""
-    entries = view.files.rules.or_none if view.files else None
-    if entries is None:
-        raise Refused("the HA rules could not be read")
-    return {rule.id: _rule_settings(rule, withhold(rule.comment, wanted, replaced)) for rule in entries}
+def configured_settings(
+    view: HaModel, wanted: str = "", replaced: str | None = None, *, group: bool
+) -> Mapping[str, RuleSettings]:
+    """Return the settings of every group or of every rule by name, or raise Refused.
 
-
-def configured_groups(view: HaModel, wanted: str = "", replaced: str | None = None) -> Mapping[str, RuleSettings]:
-    """Return the settings of every group by name, or raise Refused. See :func:`withhold` for the other arguments."""
-    entries = view.files.groups.or_none if view.files else None
-    if entries is None:
-        raise Refused("the HA groups could not be read")
-    return {group.name: _group_settings(group, withhold(group.comment, wanted, replaced)) for group in entries}
+    See :func:`withhold` for *wanted* and *replaced*.
+    """
+    if view.files is None or not (view.groups if group else view.rules).is_read:
+        raise Refused(f"the HA {'groups' if group else 'rules'} could not be read")
+    if group:
+        groups = view.files.groups.value
+        return {entry.name: _group_settings(entry, withhold(entry.comment, wanted, replaced)) for entry in groups}
+    return {rule.id: _rule_settings(rule, withhold(rule.comment, wanted, replaced)) for rule in view.files.rules.value}
 
 
 def _rule_settings(rule: HaRule, comment: str) -> RuleSettings:
     is_default = rule.type == RuleKind.NODE_AFFINITY and rule.affinity == POSITIVE
+    affinity = None if is_default else rule.affinity
     options = dict(rule.extra) | {
-        "strict": "1" if rule.strict else "",
-        "disable": "1" if rule.disabled else "",
-        "affinity": "" if is_default else rule.affinity or "",
+        "strict": rule.strict,
+        "disable": rule.disabled,
+        "affinity": affinity,
         "comment": comment,
     }
     return RuleSettings(rule.type, tuple(sorted(set(rule.resources))), _nodes(rule.nodes)).with_options(options)
 
 
 def _group_settings(group: HaGroup, comment: str) -> RuleSettings:
-    options = dict(group.extra) | {
-        "restricted": "1" if group.restricted else "",
-        "nofailback": "1" if group.nofailback else "",
-        "comment": comment,
-    }
+    options = dict(group.extra) | {"restricted": group.restricted, "nofailback": group.nofailback, "comment": comment}
     return RuleSettings(RuleKind.GROUP, (), _nodes(group.nodes)).with_options(options)
 
 
@@ -134,22 +138,27 @@ def with_group(
     return replace(view, groups=view.groups.with_value(others), resources=view.resources.with_value(resources))
 
 
-def require_rule_support(view: HaModel, name: str) -> None:
-    """Raise Refused unless the cluster runs Proxmox VE 9 and its groups have been migrated to rules."""
-    if _runs_pve_8(view):
+def with_settings(cluster: Cluster, view: HaModel, *, name: str, settings: RuleSettings | None, group: bool) -> HaModel:
+    """Return the HA model with one rule or group changed. The members of a group stay the same."""
+    return with_group(cluster, view, name, settings, {}) if group else with_rules(cluster, view, {name: settings})
+
+
+def require_support(view: HaModel, name: str, *, group: bool) -> None:
+    """Raise Refused unless the cluster can have the group or rule *name*.
+
+    A group requires Proxmox VE 8. A rule requires Proxmox VE 9, and that all groups have been migrated to rules.
+    """
+    runs_pve_8 = _runs_pve_8(view)
+    if group and not runs_pve_8:
+        hint = pvefleet_step("use a node affinity rule", TaskCall("ha.add-rule", name, "--prefer", "NODE"))
+        raise Refused("Proxmox VE 9 has replaced HA groups with HA rules", hint=hint)
+    if not group and runs_pve_8:
         hint = pvefleet_step("use an HA group", TaskCall("ha.add-group", name, "--prefer", "NODE"))
         raise Refused("Proxmox VE 8 does not support HA rules", hint=hint)
-    if view.groups.or_none:
+    if not group and view.groups.or_none:
         names = ", ".join(sorted(view.groups.value))
         hint = pvefleet_step("find out what delays the migration", TaskCall("ha.groups"))
         raise Refused(f"cannot change HA rules until these HA groups are migrated to rules: {names}", hint=hint)
-
-
-def require_group_support(view: HaModel, name: str) -> None:
-    """Raise Refused unless the cluster runs Proxmox VE 8."""
-    if not _runs_pve_8(view):
-        hint = pvefleet_step("use a node affinity rule", TaskCall("ha.add-rule", name, "--prefer", "NODE"))
-        raise Refused("Proxmox VE 9 has replaced HA groups with HA rules", hint=hint)
 
 
 def _runs_pve_8(view: HaModel) -> bool:

@@ -20,16 +20,14 @@ from pvefleet.features.ha.rule_settings import (
     NEGATIVE,
     POSITIVE,
     RuleSettings,
-    configured_groups,
-    configured_rules,
-    with_group,
+    configured_settings,
     with_rules,
+    with_settings,
 )
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_kinds import RuleKind
 from pvefleet.model.ha.rules import resolve_rules
-from pvefleet.model.ha.state import HaModel
 from pvefleet.model.verdict import MET, Check, Verdict, unmet
 
 _COMMAND_TIMEOUT = 30.0
@@ -48,11 +46,8 @@ def has_rule_settings(
 
     *replaced* is the comment that the rule or group had before the change.
     """
-    view = cluster.ha
     try:
-        current = (configured_groups if group else configured_rules)(
-            view, wanted.comment if wanted else "", replaced
-        ).get(name)
+        current = configured_settings(cluster.ha, wanted.comment if wanted else "", replaced, group=group).get(name)
     except Refused as refused:
         return unmet(refused.message)
     if current == wanted:
@@ -92,11 +87,11 @@ def change_rule_step(
         gate: further checks.
         consequences: replaces the consequences of this change alone.
     """
-    group = (after or before or RuleSettings(RuleKind.GROUP, (), ())).type == RuleKind.GROUP
+    group = any(settings.is_group for settings in (before, after) if settings)
     noun = "group" if group else "rule"
     verb = "remove" if after is None else "create" if before is None else "change"
     has_settings = partial(has_rule_settings, name=name, group=group)
-    own_consequences = Consequences(changes_ha=partial(_with_settings, name=name, settings=after, group=group))
+    own_consequences = Consequences(changes_ha=partial(with_settings, name=name, settings=after, group=group))
     old_comment, new_comment = (settings.comment if settings else None for settings in (before, after))
     command = Command(through, _argv(name, before, after, unmanaged, group=group), _COMMAND_TIMEOUT)
     return ActionStep(
@@ -124,16 +119,17 @@ class RuleChange:
     unmanaged: tuple[str, ...] = field(metadata=stored_as("strange"))
 
 
-def rule_changes_for_removal(cluster: Cluster, view: HaModel, sids: Collection[str]) -> tuple[RuleChange, ...]:
+def rule_changes_for_removal(cluster: Cluster, sids: Collection[str]) -> tuple[RuleChange, ...]:
     """Return the changes to the rules that are needed when the resources in *sids* are removed from HA.
 
     A rule with too few remaining resources is removed. A rule that the CRM would drop is left unchanged, because
     ``ha-manager`` refuses to change it. Resource affinity rules come first, because the others must be consistent with
     them.
     """
+    view = cluster.ha
     managed = frozenset(view.resources.value).difference(sids)
     changes = []
-    for name, before in configured_rules(view).items() if not view.groups.or_none else ():
+    for name, before in configured_settings(view, group=False).items() if not view.groups.or_none else ():
         if not frozenset(sids).isdisjoint(before.guests):
             remaining = tuple(sid for sid in before.guests if sid in managed)
             after = replace(before, guests=remaining) if len(remaining) >= _MIN_RESOURCES.get(before.type, 1) else None
@@ -145,13 +141,21 @@ def rule_changes_for_removal(cluster: Cluster, view: HaModel, sids: Collection[s
     return tuple(sorted(kept, key=lambda rule: (rule.before.type != RuleKind.RESOURCE_AFFINITY, rule.name)))
 
 
-def removal_steps(rules: Sequence[RuleChange], *, through: str) -> tuple[Step, ...]:
-    """Return the steps for :func:`rule_changes_for_removal`. They share their consequences, which are checked once."""
+def change_rule_steps(
+    rules: Sequence[RuleChange], *, through: str, gate: Sequence[Check] = (), together: bool = False
+) -> tuple[Step, ...]:
+    """Return a step for each change. With *together*, the steps share their consequences, which are checked once."""
     settings = {rule.name: rule.after for rule in rules}
-    together = Consequences(changes_ha=partial(with_rules, changes=settings))
+    shared = Consequences(changes_ha=partial(with_rules, changes=settings)) if together else None
     return tuple(
         change_rule_step(
-            rule.name, rule.before, rule.after, through=through, unmanaged=rule.unmanaged, consequences=together
+            rule.name,
+            rule.before,
+            rule.after,
+            through=through,
+            unmanaged=rule.unmanaged,
+            gate=gate,
+            consequences=shared,
         )
         for rule in rules
     )
@@ -167,10 +171,6 @@ def _revert(
         if len(restored.guests) < _MIN_RESOURCES.get(restored.type, 0):
             return None
     return Revert.on_undo(change_rule_step(name, after, restored, through=through, unmanaged=unmanaged, is_undo=True))
-
-
-def _with_settings(cluster: Cluster, ha: HaModel, *, name: str, settings: RuleSettings | None, group: bool) -> HaModel:
-    return with_group(cluster, ha, name, settings, {}) if group else with_rules(cluster, ha, {name: settings})
 
 
 def _argv(

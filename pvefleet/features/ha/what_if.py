@@ -20,7 +20,7 @@ from pvefleet.features.ha.forecast import OutcomeKind, PredictedOutcome
 from pvefleet.features.ha.manage_rules import conflict_findings
 from pvefleet.features.ha.manual_moves import ForecastFailover, ManualMove, blocked_move_findings, manual_moves
 from pvefleet.features.ha.rule_request import RuleRequest, requested_rule, resolve_node_names, sid_of
-from pvefleet.features.ha.rule_settings import configured_rules, require_rule_support, with_rules
+from pvefleet.features.ha.rule_settings import configured_settings, require_support, with_rules
 from pvefleet.features.ha.rule_steps import describe_rule
 from pvefleet.features.ha.what_if_report import GuestForecast, NodeForecast, WhatIfReport
 from pvefleet.features.reporting.fields import common_fields, live_state_finding
@@ -73,8 +73,8 @@ def simulate_scenario(
     findings = [*unreachable_node_findings(cluster, members)]
     rule = ""
     if scenario.rule:
-        require_rule_support(current, scenario.rule)
-        if scenario.rule in configured_rules(current):
+        require_support(current, scenario.rule, group=False)
+        if scenario.rule in configured_settings(current, group=False):
             raise UsageError(f"HA rule {scenario.rule} already exists", hint="choose another name for --add-rule")
         settings = requested_rule(cluster, current, scenario.rule, scenario.rule_request, None)
         rule, simulated = describe_rule(settings), with_rules(cluster, current, {scenario.rule: settings})

@@ -8,6 +8,7 @@ from typing import Any
 
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.task_call import TaskCall
+from pvefleet.engine.consequences import ResourceUpdate, with_resources
 from pvefleet.engine.procedure import Procedure
 from pvefleet.features.guests.listing import match_guests
 from pvefleet.features.guests.selector import parse
@@ -16,14 +17,13 @@ from pvefleet.features.ha.manage_rules import conflict_findings
 from pvefleet.features.ha.rule_request import requested_group, requested_rule, sid_of
 from pvefleet.features.ha.rule_settings import (
     RuleSettings,
-    configured_groups,
-    configured_rules,
-    require_group_support,
-    require_rule_support,
+    configured_settings,
+    require_support,
+    with_group,
+    with_rules,
 )
 from pvefleet.features.wizards.ha_report import HaAnswers, HaStage, HaStageKind
 from pvefleet.features.wizards.replica_nodes import partly_replicated, ranked
-from pvefleet.features.wizards.simulated_ha import with_guests, with_members, with_rule
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.ha.state import HaModel
@@ -78,10 +78,11 @@ def plan_ha(cluster: Cluster, answers: HaAnswers) -> HaPlan:
     planned = [_add_stage(new, answers)] if new else []
     for add_stage in planned:
         stage_procedure(add_stage)
-    runs = {GuestState.RUNNING: "started"}
-    cluster = with_guests(
-        cluster, [(guest, "started" if answers.start else runs.get(guest.state, "stopped")) for guest in new]
+    added = (
+        ResourceUpdate(sid_of(guest), "started" if answers.start or guest.state is GuestState.RUNNING else "stopped")
+        for guest in new
     )
+    cluster = _with_ha_config(cluster, with_resources(current, added))
     # Resource affinity rules come first, because their guests require all nodes to have the same priority.
     wanted = [(HaStageKind.TOGETHER, text) for text in answers.together]
     wanted += [(HaStageKind.APART, text) for text in answers.apart]
@@ -166,26 +167,43 @@ def _add_rule(
     request = rules_command.parse_rule_options(
         guests=_vmids(guests), prefer=nodes, together=together, apart=apart, strict=strict
     )
-    if supports_rules(cluster):
-        require_rule_support(current, name)
-        settings, known = requested_rule(cluster, view, name, request, None), configured_rules(current)
-    elif request.affinity:
+    is_group = not supports_rules(cluster)
+    if is_group and request.affinity:
         hint = "omit together and apart until every node runs Proxmox VE 9"
         raise Refused("Proxmox VE 8 does not support resource affinity rules", hint=hint)
+    require_support(current, name, group=is_group)
+    settings = (
+        requested_group(cluster, request, None) if is_group else requested_rule(cluster, view, name, request, None)
+    )
+    name, exists = _rule_name(name, settings, configured_settings(current, group=is_group))
+    if exists:
+        return cluster, None
+    if is_group:
+        task, view = _ADD_GROUP, with_group(cluster, view, name, settings, dict.fromkeys(map(sid_of, guests), name))
     else:
-        require_group_support(current, name)
-        settings, known = requested_group(cluster, request, None), configured_groups(current)
-    name, exists = _rule_name(name, settings, known)
-    if not exists:
-        sids = tuple(map(sid_of, guests))
-        cluster = with_rule(cluster, name, settings) if settings.guests else with_members(cluster, name, settings, sids)
+        task, view = _ADD_RULE, with_rules(cluster, view, {name: settings})
     options: dict[str, str | None] = {"guests": _vmids(guests), "prefer": nodes}
     if strict:
         options["strict"] = None
     elif not nodes:
         options[kind] = None
-    task = _ADD_RULE if settings.guests else _ADD_GROUP
-    return cluster, None if exists else _stage(kind, task, name, options)
+    return _with_ha_config(cluster, view), _stage(kind, task, name, options)
+
+
+def _with_ha_config(cluster: Cluster, view: HaModel) -> Cluster:
+    """Return the facts with the HA configuration on every node replaced by that of *view*, for the usual checks."""
+    nodes = []
+    for node in cluster.nodes:
+        if files := node.ha_files.or_none:
+            files = replace(
+                files,
+                resources=files.resources.with_value(tuple(view.resources.or_else({}).values())),
+                rules=files.rules.with_value(tuple(view.rules.or_else(()))),
+                groups=files.groups.with_value(tuple(view.groups.or_else({}).values())),
+            )
+            node = node.with_ha_files(files)
+        nodes.append(node)
+    return replace(cluster, nodes=tuple(nodes))
 
 
 def _rule_name(name: str, settings: RuleSettings, known: Mapping[str, RuleSettings]) -> tuple[str, bool]:
