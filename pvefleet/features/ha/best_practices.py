@@ -48,20 +48,20 @@ class _StartedResource:
 
     Attributes:
         other_nodes: the other nodes on which its rules allow HA to start it.
-        replica_nodes: the nodes to which its disks are replicated.
+        is_replicated: whether it has a replication job that is not being removed.
     """
 
     sid: str
     guest: Guest
     needs: Needs
     other_nodes: frozenset[str]
-    replica_nodes: frozenset[str]
+    is_replicated: bool
 
     @property
     def blockers(self) -> tuple[str, ...]:
         """Why the guest cannot leave its node. A replica that only some nodes lack is a replication finding."""
         unreplicated = (
-            [] if self.replica_nodes else [f"disk {disk.key} is local and not replicated" for disk in self.needs.disks]
+            [] if self.is_replicated else [f"disk {disk.key} is local and not replicated" for disk in self.needs.disks]
         )
         return *self.needs.node_bound, *unreplicated, *self.needs.devices
 
@@ -96,10 +96,6 @@ def _started_resources(cluster: Cluster, ha: HaModel) -> Iterator[_StartedResour
         return
     nodes = frozenset(node for node in ha.nodes if ha.node_states.get(node) != "gone")
     allowed = allowed_nodes_by_sid(ha)
-    replica_nodes: dict[int, set[str]] = defaultdict(set)
-    for job in cluster.replication.jobs:
-        if job.remove_job is None:
-            replica_nodes[job.guest].add(job.target)
     for guest in cluster.guests:
         sid = sid_of(guest)
         resource = ha.resources.value.get(sid)
@@ -107,7 +103,8 @@ def _started_resources(cluster: Cluster, ha: HaModel) -> Iterator[_StartedResour
             continue
         requirements = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
         other_nodes = (allowed.get(sid, nodes) & nodes) - {guest.node}
-        yield _StartedResource(sid, guest, requirements, other_nodes, frozenset(replica_nodes.get(guest.vmid, ())))
+        is_replicated = any(job.remove_job is None for job in cluster.replication.jobs_of(guest.vmid))
+        yield _StartedResource(sid, guest, requirements, other_nodes, is_replicated)
 
 
 def _memory_findings(
@@ -261,26 +258,15 @@ def _storage_findings(cluster: Cluster, protected: Sequence[_StartedResource]) -
                     condition="Otherwise",
                 ),
             )
+            message = f"storage {name} is not enabled on {_describe_affected(left_out, users)}"
             yield GUEST_BOUND_TO_ITS_NODE.finding(
-                name,
-                f"storage {name} is not enabled on {_describe_affected(left_out, users)}",
-                fix=fix,
-                node=users[0].guest.node,
-                nodes=",".join(nodes),
+                name, message, fix=fix, node=users[0].guest.node, nodes=",".join(nodes)
             )
         if down := [node for node in sorted(needed_on & enabled_on) if node in working and name not in working[node]]:
-            yield GUEST_BOUND_TO_ITS_NODE.finding(
-                name,
-                f"storage {name} is not active on {_describe_affected(down, users)}",
-                fix=(
-                    native_step(
-                        "Check the storage on {node}",
-                        "pvesm status --storage {subject}; journalctl -u pvestatd -n 50",
-                        node="{node}",
-                    ),
-                ),
-                node=down[0],
-            )
+            message = f"storage {name} is not active on {_describe_affected(down, users)}"
+            check = "pvesm status --storage {subject}; journalctl -u pvestatd -n 50"
+            step = native_step("Check the storage on {node}", check, node="{node}")
+            yield GUEST_BOUND_TO_ITS_NODE.finding(name, message, fix=(step,), node=down[0])
 
 
 def _mapping_findings(cluster: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:

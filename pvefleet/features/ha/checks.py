@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from pvefleet.core.finding import Finding
@@ -15,10 +15,9 @@ from pvefleet.features.ha.rule_compliance import RuleEvaluation, evaluate_rules
 from pvefleet.features.ha.rule_findings import group_findings, ha_file_findings, ha_source_findings, rule_findings
 from pvefleet.features.ha.status_findings import lrm_findings, manager_findings, resource_findings
 from pvefleet.features.ha.suspended_rules import suspended_rule_findings
-from pvefleet.features.reporting.fields import common_fields, sort_by_severity
+from pvefleet.features.reporting.fields import CommonFields, common_fields, sort_by_severity
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_kinds import RuleKind
-from pvefleet.model.ha.state import HaModel
 from pvefleet.model.membership import Membership
 from pvefleet.model.nodes.health import node_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
@@ -28,12 +27,11 @@ from pvefleet.model.quorum.state import corosync_findings, quorum_findings, quor
 
 def ha_report(cluster: Cluster) -> HaReport:
     """Return the report of ``ha.status``. Requires the HA section, and HA_HISTORY for the last failover."""
-    members = cluster.membership
-    view = cluster.ha
+    view, members = cluster.ha, cluster.membership
     judged = evaluate_rules(view)
     services = service_rows(cluster, view, judged)
-    findings = [*_underlying_findings(cluster, members), *_all_ha_findings(cluster, members, view, judged, services)]
-    last, journal_nodes = _last_failover(cluster, view)
+    findings = [*_underlying_findings(cluster), *_all_ha_findings(cluster, members, judged, services)]
+    last, journal_nodes = _last_failover(cluster)
     return HaReport(
         **common_fields(cluster, findings),
         quorum=quorum_row(cluster, members),
@@ -50,38 +48,30 @@ def ha_report(cluster: Cluster) -> HaReport:
 
 def ha_rules_report(cluster: Cluster) -> HaRulesReport:
     """Return the report of ``ha.rules``."""
-    members = cluster.membership
     view = cluster.ha
-    judged = evaluate_rules(view)
-    rules = [evaluation for evaluation in judged if evaluation.constraint.kind is not RuleKind.GROUP]
-    services = service_rows(cluster, view, rules)
-    findings = [*_underlying_findings(cluster, members), *_rule_and_file_findings(cluster, members, view, rules)]
-    return HaRulesReport(
-        **common_fields(cluster, findings),
-        seen_by=view.source_node,
-        rules=rule_rows(judged),
-        services=tuple(row for row in services if row.placements),
-    )
+    rules = [evaluation for evaluation in evaluate_rules(view) if evaluation.constraint.kind is not RuleKind.GROUP]
+    fields, services = _placement_report(cluster, rules)
+    return HaRulesReport(**fields, seen_by=view.source_node, rules=rule_rows(rules), services=services)
 
 
 def ha_groups_report(cluster: Cluster) -> HaGroupsReport:
     """Return the report of ``ha.groups``."""
-    members = cluster.membership
     view = cluster.ha
-    judged = evaluate_rules(view)
-    groups = [evaluation for evaluation in judged if evaluation.constraint.kind is RuleKind.GROUP]
-    services = service_rows(cluster, view, groups)
-    findings = [*_underlying_findings(cluster, members), *_rule_and_file_findings(cluster, members, view, groups)]
-    supports_rules = view.all_support_rules
+    groups = [evaluation for evaluation in evaluate_rules(view) if evaluation.constraint.kind is RuleKind.GROUP]
+    fields, services = _placement_report(cluster, groups)
+    migrated = (view.all_support_rules and not view.groups.value) if view.groups.is_read else None
     return HaGroupsReport(
-        **common_fields(cluster, findings),
-        seen_by=view.source_node,
-        migrated=None
-        if not view.groups.is_read or supports_rules is None
-        else supports_rules and not view.groups.value,
-        groups=group_rows(judged),
-        services=tuple(row for row in services if row.placements),
+        **fields, seen_by=view.source_node, migrated=migrated, groups=group_rows(groups), services=services
     )
+
+
+def _placement_report(
+    cluster: Cluster, judged: Sequence[RuleEvaluation]
+) -> tuple[CommonFields, tuple[HaServiceRow, ...]]:
+    """Return the common fields of a report on these rules or groups, and the resources to which they apply."""
+    services = tuple(row for row in service_rows(cluster, cluster.ha, judged) if row.placements)
+    findings = [*_underlying_findings(cluster), *_rule_and_file_findings(cluster, cluster.membership, judged)]
+    return common_fields(cluster, findings), services
 
 
 def ha_summary(cluster: Cluster) -> HaSummary:
@@ -94,53 +84,43 @@ def ha_findings(cluster: Cluster, members: Membership) -> tuple[Finding, ...]:
     """Return only the findings about HA, for a report that already has those about nodes, quorum and pmxcfs."""
     view = cluster.ha
     judged = evaluate_rules(view)
-    return sort_by_severity(_all_ha_findings(cluster, members, view, judged, service_rows(cluster, view, judged)))
+    return sort_by_severity(_all_ha_findings(cluster, members, judged, service_rows(cluster, view, judged)))
 
 
 def _all_ha_findings(
-    cluster: Cluster,
-    members: Membership,
-    view: HaModel,
-    evaluations: tuple[RuleEvaluation, ...],
-    services: tuple[HaServiceRow, ...],
-) -> list[Finding]:
-    return [
-        *manager_findings(cluster, view, cluster.subject),
-        *lrm_findings(cluster, view),
-        *resource_findings(view, evaluations, services, cluster.subject),
-        *migration_loop_findings(cluster, view),
-        *_rule_and_file_findings(cluster, members, view, evaluations),
-    ]
+    cluster: Cluster, members: Membership, judged: Sequence[RuleEvaluation], services: Sequence[HaServiceRow]
+) -> Iterator[Finding]:
+    yield from manager_findings(cluster)
+    yield from lrm_findings(cluster, cluster.ha)
+    yield from resource_findings(cluster, judged, services)
+    yield from migration_loop_findings(cluster)
+    yield from _rule_and_file_findings(cluster, members, judged)
 
 
 def _rule_and_file_findings(
-    cluster: Cluster, members: Membership, view: HaModel, evaluations: Sequence[RuleEvaluation]
-) -> list[Finding]:
-    return [
-        *rule_findings(view, evaluations, members),
-        *suspended_rule_findings(cluster, view),
-        *group_findings(view, cluster.subject),
-        *ha_file_findings(cluster, view),
-        *ha_source_findings(cluster, view),
-    ]
+    cluster: Cluster, members: Membership, judged: Sequence[RuleEvaluation]
+) -> Iterator[Finding]:
+    yield from rule_findings(cluster.ha, judged, members)
+    yield from suspended_rule_findings(cluster)
+    yield from group_findings(cluster.ha, cluster.subject)
+    yield from ha_file_findings(cluster)
+    yield from ha_source_findings(cluster)
 
 
-def _underlying_findings(cluster: Cluster, members: Membership) -> list[Finding]:
-    """Return the findings about what HA depends on: quorum, unreachable nodes, corosync, pmxcfs, clocks, versions."""
-    return [
-        *quorum_findings(cluster, members),
-        *unreachable_node_findings(cluster, members),
-        *corosync_findings(cluster),
-        *node_findings(cluster),
-        *write_failure_findings(cluster),
-    ]
+def _underlying_findings(cluster: Cluster) -> Iterator[Finding]:
+    """Yield the findings about what HA depends on: quorum, unreachable nodes, corosync, pmxcfs, clocks, versions."""
+    yield from quorum_findings(cluster, cluster.membership)
+    yield from unreachable_node_findings(cluster, cluster.membership)
+    yield from corosync_findings(cluster)
+    yield from node_findings(cluster)
+    yield from write_failure_findings(cluster)
 
 
-def _last_failover(cluster: Cluster, view: HaModel) -> tuple[FailoverRow | None, tuple[str, ...]]:
+def _last_failover(cluster: Cluster) -> tuple[FailoverRow | None, tuple[str, ...]]:
     """Return the last failover in any node's journal, and the nodes that were searched. The master can change."""
     names, failovers_by_node = cluster.names, cluster.ha_failovers
     # The CRM logs a recovery before the attempt, which fails for a blocking resource.
-    blocking = blocking_resources(view)
+    blocking = blocking_resources(cluster.ha)
     last = max(
         (entry for failovers in failovers_by_node.values() for entry in failovers if entry.sid not in blocking),
         key=lambda failover: failover.at,

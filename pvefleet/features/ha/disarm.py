@@ -25,8 +25,8 @@ from pvefleet.features.guests import start_checks
 from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
-from pvefleet.features.ha import disarm_steps, impact, keep_in_place, keep_stopped, saved_states, systemd_services
-from pvefleet.features.ha.forced_stop import shutdown_warning
+from pvefleet.features.ha import disarm_steps, keep_in_place, keep_stopped, saved_states, systemd_services
+from pvefleet.features.ha.forced_stop import shutdown_warning, state_change_impact
 from pvefleet.features.ha.keep_in_place import KeptGuest
 from pvefleet.features.ha.resource_steps import IGNORED, STARTED, ha_manager_node, settings_of
 from pvefleet.features.ha.standby_gate import started_by_armed_ha, with_standby_gate
@@ -205,7 +205,7 @@ class ArmHa(Procedure[Premise]):
         return Confirmation(self.special_hosts.off_confirmation)
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
-        lines = impact.state_change_impact(
+        lines = state_change_impact(
             starting=[promise.sid for promise in premise.promises if promise.running],
             stopping=[promise.sid for promise in premise.promises if not promise.running],
         )

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import GUESTS_SHUT_DOWN_BY_HA
+from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.startup import shutdown_timeout, startup_of
 from pvefleet.features.ha.rule_request import sid_of
@@ -24,6 +25,14 @@ def shutdown_warning(sids: Iterable[str]) -> str:
     """Describe what happens to these HA resources if they do not shut down in time."""
     types = {sid.partition(":")[0] for sid in sids}
     return "; ".join(warning for kind, warning in _WARNINGS.items() if kind in types)
+
+
+def state_change_impact(*, starting: Sequence[str] = (), stopping: Sequence[str] = ()) -> tuple[str, ...]:
+    """Return the impact of starting and stopping these HA resources."""
+    lines = [f"HA starts {listed(starting)}"] if starting else []
+    if stopping:
+        lines += [f"HA shuts down {listed(stopping)}; downtime lasts until the next start", shutdown_warning(stopping)]
+    return tuple(lines)
 
 
 def shutdown_finding(cluster: str, guests: Sequence[Guest]) -> Finding:

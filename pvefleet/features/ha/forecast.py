@@ -147,9 +147,7 @@ def _initial_services(view: HaModel, constraints: PlacementConstraints, alive: f
 def _initial_state(state: str, resource: HaResource, alive: bool) -> str:
     if resource.state == "disabled" and state != "freeze":
         return "stopped"
-    if state in ("error", "freeze"):
-        return state
-    if state == "recovery":
+    if state in ("error", "freeze", "recovery"):
         return state
     if not alive or state == "fence":
         return "fence"
@@ -210,11 +208,7 @@ def _outcome(
         )
     if service.node not in load.online:
         return PredictedOutcome(OutcomeKind.LEFT, service.source, final_node, runs=False)
-    fate = (
-        OutcomeKind.RECOVERED
-        if service.recovered
-        else OutcomeKind.STAYS
-        if service.node == service.source
-        else OutcomeKind.MOVES
-    )
+    fate = OutcomeKind.STAYS if service.node == service.source else OutcomeKind.MOVES
+    if service.recovered:
+        fate = OutcomeKind.RECOVERED
     return PredictedOutcome(fate, service.source, service.node, service.state == "started")

@@ -36,8 +36,8 @@ from pvefleet.features.guests.steps import guest_state, pending_imports
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.guests.unknown_sharing import unknown_sharing_findings
-from pvefleet.features.ha import impact, resource_steps, rule_steps
-from pvefleet.features.ha.forced_stop import shutdown_finding
+from pvefleet.features.ha import resource_steps, rule_steps
+from pvefleet.features.ha.forced_stop import shutdown_finding, state_change_impact
 from pvefleet.features.ha.resource_steps import DISABLED, IGNORED, STARTED, STOPPED, HaSettings, ResourceChange
 from pvefleet.features.ha.rule_request import not_an_ha_resource, sid_of
 from pvefleet.features.ha.rule_steps import RuleChange
@@ -113,7 +113,7 @@ class _ManageGuests(Procedure[Premise]):
         running = {sid_of(guest) for guest in self._selected_guests(cluster) if guest.state is GuestState.RUNNING}
         states = {guest.sid: guest.state or IGNORED for guest in premise.guests}
         changed = [guest.sid for guest in premise.guests if not guest.before or guest.before.state != states[guest.sid]]
-        lines = impact.state_change_impact(
+        lines = state_change_impact(
             starting=[sid for sid in changed if states[sid] == STARTED and sid not in running],
             stopping=[sid for sid in changed if states[sid] in (STOPPED, DISABLED) and sid in running],
         )

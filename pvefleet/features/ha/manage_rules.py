@@ -10,6 +10,7 @@ from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import NODE_PRIORITIES_EQUALIZED, RULE_WITHOUT_NODE, RULE_WOULD_CONFLICT
+from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.core.task_call import TaskCall
@@ -26,12 +27,14 @@ from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.sources.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.features.guests.steps import guest_state
+from pvefleet.features.guests.steps.copy_estimate import estimate_copy
+from pvefleet.features.guests.steps.downtime import LONG_SECONDS, restart_impact
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
-from pvefleet.features.ha import estimate, impact, rule_steps
+from pvefleet.features.ha import estimate, rule_steps
 from pvefleet.features.ha.resource_steps import ha_manager_node
 from pvefleet.features.ha.rule_compliance import evaluate_rules
 from pvefleet.features.ha.rule_findings import rule_findings
-from pvefleet.features.ha.rule_request import RuleRequest, requested_rule
+from pvefleet.features.ha.rule_request import RuleRequest, requested_rule, sid_of
 from pvefleet.features.ha.rule_settings import RuleSettings, configured_settings, require_support, with_rules
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_conflicts import abbreviate_names
@@ -83,7 +86,23 @@ class ManagePlacement(Procedure[_P]):
         return ""
 
     def impact(self, premise: _P, cluster: Cluster) -> tuple[str, ...]:  # noqa: ARG002
-        return impact.move_impact(cluster, self._moves(cluster))
+        moves = self._moves(cluster)
+        guests = cluster.guests_by_vmid
+        moving = [guests[move.guest] for move in moves if move.target and move.starts]
+        targets = {move.guest: move.target for move in moves}
+        copies = {
+            guest.vmid: estimate_copy(cluster, guest, targets[guest.vmid]) for guest in moving if guest.type != "qemu"
+        }
+        long = {vmid: copy for vmid, copy in copies.items() if copy.downtime is None or copy.downtime >= LONG_SECONDS}
+        templates = {
+            "HA live-migrates {} without downtime": [guest for guest in moving if guest.type == "qemu"],
+            "HA restarts {} on another node, with a short downtime": [
+                guests[vmid] for vmid in copies if vmid not in long
+            ],
+            "HA cannot move {} to a suitable node": [guests[move.guest] for move in moves if not move.target],
+        }
+        lines = (text.format(listed(list(map(sid_of, affected)))) for text, affected in templates.items() if affected)
+        return (*lines, *restart_impact("", (guests[vmid] for vmid in long), long))
 
     def plan_details(self, premise: _P | None, cluster: Cluster) -> Details:  # noqa: ARG002
         return Details(guests=self._moves(cluster))

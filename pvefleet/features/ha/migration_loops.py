@@ -14,8 +14,9 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.state import HaModel
 
 
-def migration_loop_findings(cluster: Cluster, view: HaModel) -> Iterator[Finding]:
+def migration_loop_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each HA resource whose migration keeps failing."""
+    view = cluster.ha
     for node in cluster.responding_nodes:
         for failing in node.failing_migrations:
             service = view.services.get(f"vm:{failing.vmid}") or view.services.get(f"ct:{failing.vmid}")

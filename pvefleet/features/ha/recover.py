@@ -21,8 +21,8 @@ from pvefleet.features.guests.locks.kinds import unlock_advice
 from pvefleet.features.guests.steps import guest_state, pending_imports
 from pvefleet.features.guests.steps.diagnosis import start_diagnosis
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
-from pvefleet.features.ha import crm_commands, impact, rule_steps
-from pvefleet.features.ha.forced_stop import shutdown_warning
+from pvefleet.features.ha import crm_commands, rule_steps
+from pvefleet.features.ha.forced_stop import shutdown_warning, state_change_impact
 from pvefleet.features.ha.recover_diagnosis import READS, StuckResource, diagnose_resource, smallest_relaxation
 from pvefleet.features.ha.recover_methods import KEEP, RESTART, STOP, WIDEN, recovery_methods, relaxation_impact
 from pvefleet.features.ha.resource_steps import (
@@ -153,8 +153,8 @@ class RecoverGuest(Procedure[Premise]):
         if self.way == RESTART and premise.running:
             return (f"HA restarts {premise.sid}; expect a minute or more of downtime", shutdown_warning(sids))
         if self.way == RESTART:
-            return impact.state_change_impact(starting=sids)
-        return impact.state_change_impact(stopping=sids) if premise.running else (f"{premise.sid} stays stopped",)
+            return state_change_impact(starting=sids)
+        return state_change_impact(stopping=sids) if premise.running else (f"{premise.sid} stays stopped",)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         if self.way == WIDEN:

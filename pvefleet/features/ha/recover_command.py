@@ -55,10 +55,7 @@ def _report(
         seconds=guest_journal.JOURNAL_TIMEOUT,
     )
     journal_texts = {journal.node: journal.value.text for journal in journals if journal.value}
-    findings = [
-        *manager_findings(cluster, cluster.ha, cluster.subject),
-        *unreachable_node_findings(cluster, cluster.membership),
-    ]
+    findings = [*manager_findings(cluster), *unreachable_node_findings(cluster, cluster.membership)]
     # A node that is down is often the reason for running this command, so it must not affect the exit code.
     report_fields: Any = common_fields(cluster, findings) | {"exit_code": ExitCode.OK}
     return RecoverReport(

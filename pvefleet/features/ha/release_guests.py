@@ -174,7 +174,8 @@ def restore_commands(
         note = ""
         if sid in in_error:
             note = " ".join(argv)
-            argv = ("/bin/sh", "-c", _RESTORE, "pvefleet-look-after", sid, state, *_option_arguments(in_error[sid]))
+            options = (f"--{key}={value}" for key, value in in_error[sid].options)
+            argv = ("/bin/sh", "-c", _RESTORE, "pvefleet-look-after", sid, state, *options)
         command = Command(through, argv, 2 * _COMMAND_TIMEOUT, note=note)
         commands.append(_with_comments(command, CommentAction.RESTORE, errored_resources, (sid,)))
     return tuple(commands)
@@ -192,22 +193,18 @@ def restore_consequences(states: Mapping[str, str], errored_resources: Sequence[
     return Consequences(resources=tuple(updates))
 
 
-def _option_arguments(resource: ResourceInError) -> list[str]:
-    return [f"--{key}={value}" for key, value in resource.options]
-
-
 def re_add_notes(states: Mapping[str, str], errored_resources: Sequence[ResourceInError]) -> Iterator[NextStep]:
     """Yield instructions for adding the removed resources to HA again once HA works."""
     for resource in errored_resources:
         if not resource.managed:
-            line = shlex.join(
-                ["ha-manager", "add", resource.sid, "--state", states[resource.sid], *_option_arguments(resource)]
-            )
             # The last file is that of the newest run.
             saved = f"\"$(sed -n '$p' /etc/pve/{SAVED_COMMENTS}/*/{CommentOwner.RESOURCE}-{resource.sid})\""
-            line = line.replace(shlex.quote(f"--comment={EXISTING}"), "--comment=" + saved)
+            words = [shlex.join(["ha-manager", "add", resource.sid, "--state", states[resource.sid]])]
+            for key, value in resource.options:
+                is_saved = (key, value) == ("comment", EXISTING)
+                words.append(f"--comment={saved}" if is_saved else shlex.quote(f"--{key}={value}"))
             text = f"{resource.sid} was in error state and was removed from HA. Add it again"
-            yield native_step(text, line, node="")
+            yield native_step(text, " ".join(words), node="")
 
 
 def error_state_note(errored_resources: Sequence[ResourceInError]) -> str:

@@ -37,7 +37,7 @@ def service_rows(cluster: Cluster, view: HaModel, evaluations: Sequence[RuleEval
     for evaluation in evaluations:
         for sid, placement in evaluation.guests.items():
             placements[sid].append(placement)
-    moving = _moving_seconds(cluster)
+    moving = cluster.answers(lambda node: node.outgoing_migrations)
     sids = sorted({*view.resources.or_else({}), *view.services}, key=lambda sid: (_vmid(sid) or 0, sid))
     return tuple(_service_row(view, sid, tuple(placements[sid]), moving) for sid in sids)
 
@@ -48,7 +48,7 @@ def _vmid(sid: str) -> int | None:
 
 
 def _service_row(
-    view: HaModel, sid: str, placements: tuple[Placement, ...], moving: Mapping[tuple[str, int], float]
+    view: HaModel, sid: str, placements: tuple[Placement, ...], moving: Mapping[str, Mapping[int, float]]
 ) -> HaServiceRow:
     resource, service = view.resources.or_else({}).get(sid), view.services.get(sid)
     vmid = _vmid(sid)
@@ -68,7 +68,7 @@ def _service_row(
         max_restart=None if resource is None else _or_one(resource.max_restart),
         max_relocate=None if resource is None else _or_one(resource.max_relocate),
         failback=None if resource is None else resource.failback is not False,
-        moving_seconds=moving.get((node or "", vmid or 0)),
+        moving_seconds=moving.get(node or "", {}).get(vmid or 0),
         comment="",
     )
 
@@ -109,15 +109,6 @@ def _display_state(view: HaModel, sid: str, resource: HaResource | None, service
     if service.state == "error" and requested == "disabled":
         return "clearing error flag"
     return service.state
-
-
-def _moving_seconds(cluster: Cluster) -> dict[tuple[str, int], float]:
-    """Return how long each migration has been running, by source node and VMID."""
-    return {
-        (node.name, vmid): seconds
-        for node in cluster.responding_nodes
-        for vmid, seconds in node.outgoing_migrations.or_else({}).items()
-    }
 
 
 def node_rows(view: HaModel) -> tuple[HaNodeRow, ...]:

@@ -115,8 +115,9 @@ def _migration_blockers(view: HaModel) -> list[str]:
     return evidence
 
 
-def ha_file_findings(cluster: Cluster, view: HaModel) -> Iterator[Finding]:
-    """Yield findings for nodes whose HA files differ from the copy in *view*, and for an unused fence.cfg."""
+def ha_file_findings(cluster: Cluster) -> Iterator[Finding]:
+    """Yield findings for nodes whose HA files differ from the model's copy, and for an unused fence.cfg."""
+    view = cluster.ha
     if view.files is None:
         return
     reference = dict(view.files.digests)
@@ -134,8 +135,9 @@ def ha_file_findings(cluster: Cluster, view: HaModel) -> Iterator[Finding]:
         yield FENCE_CFG_UNUSED.finding(cluster.name or "cluster", message, node=view.source_node)
 
 
-def ha_source_findings(cluster: Cluster, view: HaModel) -> Iterator[Finding]:
+def ha_source_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield findings for HA sources that could not be read or parsed. Shared files are reported for one node only."""
+    view = cluster.ha
     for node in cluster.responding_nodes:
         shared = view.files.observations if view.files and node.name == view.source_node else ()
         yield from unread_source_findings(node, (*node.ha_readings, *shared))

@@ -47,26 +47,25 @@ FENCE_SECONDS = 200.0
 MIGRATION_SECONDS = 1800.0
 _SETTLED = frozenset({"started", "request_stop", "freeze"})
 """The states in which the CRM keeps its node for a guest. It follows the configuration of a stopped guest."""
-"""The states in which the CRM's node for a resource should match the location of the guest's configuration file."""
 _LEAVING_MODES = frozenset({"restart", "shutdown"})
 _HA_IS_STARTING = "its HA services are not ready yet"
 _UNBLOCK_FIRST = (remark(f"The CRM is blocked. Follow the fix of {NO_CRM_MASTER.code}"),)
 
 
-def manager_findings(cluster: Cluster, view: HaModel, subject: str) -> Iterator[Finding]:
+def manager_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield findings for a missing master, disarmed HA, a stalled command queue and a timestamp in the future.
 
     Without quorum the CRM cannot update its status, so an outdated status is not reported then. A standalone node
     is always quorate.
     """
-    state = manager_state(view)
+    view, subject = cluster.ha, cluster.subject
     master = view.manager.master_node if view.manager else None
     queue = view.files.commands.or_none if view.files else None
     queued = [f"queued CRM command: {line}" for line in queue.lines] if queue else []
     has_managed_resources = any(resource.state != "ignored" for resource in view.resources.or_else({}).values())
     stopped = is_disarmed_by_stopping(view)
     is_quorate = view.quorate or cluster.is_standalone
-    lacks_master = has_managed_resources and state in (ManagerState.SILENT, ManagerState.NONE)
+    lacks_master = has_managed_resources and manager_state(view) in (ManagerState.SILENT, ManagerState.NONE)
     if is_quorate and lacks_master and not stopped and (booting := _nodes_with_booting_crm(cluster, view)):
         yield from (just_booted_finding(cluster.node(name), _HA_IS_STARTING) for name in booting)
     elif is_quorate and lacks_master and not stopped:
@@ -122,10 +121,8 @@ def _start_crm_fix(cluster: Cluster, view: HaModel) -> Fix:
 
 def lrm_findings(cluster: Cluster, view: HaModel) -> Iterator[Finding]:
     """Yield the findings about each node's LRM, watchdog and HA services, and one for each node in maintenance."""
-    rows = {row.name: row for row in node_rows(view)}
     unread = {name for name, seen in view.files.lrms if seen.problem} if view.files else set()
-    for lrm in view.lrms:
-        row = rows[lrm.name]
+    for lrm, row in zip(view.lrms, node_rows(view), strict=True):
         if lrm.watchdog and lrm.watchdog.armed and lrm.quorate is False:
             message = f"{lrm.name} is not quorate and its watchdog is armed: the node is about to reset itself"
             yield WATCHDOG_WITHOUT_QUORUM.finding(lrm.name, message, ["/run/watchdog-mux.active exists"])
@@ -204,12 +201,13 @@ def _daemon_findings(lrm: HaNode, fix: Fix) -> Iterator[Finding]:
 
 
 def resource_findings(
-    view: HaModel, evaluations: Iterable[RuleEvaluation], services: Sequence[HaServiceRow], subject: str
+    cluster: Cluster, evaluations: Iterable[RuleEvaluation], services: Sequence[HaServiceRow]
 ) -> Iterator[Finding]:
     """Yield findings for resources that are in error, have no recovery node, or are missing.
 
     Resources that are frozen or wait for fencing are reported in one finding per node.
     """
+    view = cluster.ha
     exit_codes = {result.uid: result.exit_code for lrm in view.lrms if lrm.status for result in lrm.status.results}
     rules = {evaluation.constraint.key: evaluation.constraint for evaluation in evaluations}
     fix = _UNBLOCK_FIRST if blocking_resources(view) else ()
@@ -243,7 +241,7 @@ def resource_findings(
     ignored = [row.sid for row in services if row.requested == "ignored"]
     if ignored and not is_disarmed_by_stopping(view):
         message = f"HA does not manage {count(len(ignored), 'resource')} with the requested state ignored"
-        yield IGNORED_BY_HA.finding(subject, message, ignored, node=view.source_node, guest=ignored[0])
+        yield IGNORED_BY_HA.finding(cluster.subject, message, ignored, node=view.source_node, guest=ignored[0])
 
 
 def _error_evidence(view: HaModel, row: HaServiceRow, exit_codes: Mapping[str, int]) -> list[str]:

@@ -88,34 +88,25 @@ def is_suspended(view: HaModel, rule: SuspendedRule) -> bool:
 
 def with_suspended(view: HaModel, rules: Collection[SuspendedRule], *, suspended: bool = True) -> HaModel:
     """Return the HA model with *rules* suspended, or restored."""
-    rule_names = {rule.name for rule in rules if not (rule.is_group or rule.was_group)}
-    former_groups = {rule.name for rule in rules if rule.was_group}
-    group_names = {rule.name for rule in rules if rule.is_group}
-    if rule_names and view.rules.or_none:
-        entries = (
-            replace(entry, disabled=suspended) if entry.id in rule_names else entry for entry in view.rules.value
-        )
-        view = replace(view, rules=view.rules.with_value(tuple(entries)))
-    if former_groups and view.rules.or_none:
-        entries = (
-            replace(entry, strict=not suspended) if entry.id in former_groups else entry for entry in view.rules.value
-        )
-        view = replace(view, rules=view.rules.with_value(tuple(entries)))
-    if group_names and view.groups.or_none:
-        groups = {
-            name: replace(group, restricted=not suspended) if name in group_names else group
-            for name, group in view.groups.value.items()
-        }
-        view = replace(view, groups=view.groups.with_value(groups))
+    entries, groups = {entry.id: entry for entry in view.rules.or_else(())}, dict(view.groups.or_else({}))
+    for rule in rules:
+        if rule.is_group and (group := groups.get(rule.name)):
+            groups[rule.name] = replace(group, restricted=not suspended)
+            view = replace(view, groups=view.groups.with_value(groups))
+        elif not rule.is_group and (entry := entries.get(rule.name)):
+            entries[rule.name] = (
+                replace(entry, strict=not suspended) if rule.was_group else replace(entry, disabled=suspended)
+            )
+            view = replace(view, rules=view.rules.with_value(tuple(entries.values())))
     return view
 
 
-def suspended_rule_findings(cluster: Cluster, view: HaModel) -> Iterator[Finding]:
+def suspended_rule_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each rule or group that a drain has suspended and that has not been restored."""
-    names = cluster.names
+    view = cluster.ha
     for rule, pve_name in marked_rules(view):
         if is_suspended(view, rule):
-            node = names.in_inventory(pve_name)
+            node = cluster.names.in_inventory(pve_name)
             task = "ha.set-group" if rule.is_group else "ha.set-rule"
             option = "--strict" if rule.is_group or rule.was_group else "--on"
             restore = pvefleet_step("Restore the rule", TaskCall(task, "{subject}", option))

@@ -112,6 +112,15 @@ def simulate_scenario(
     )
 
 
+def predict_ha_guests(cluster: Cluster, node: str, *, drained: bool = False) -> Mapping[int, GuestForecast]:
+    """Return the prediction for each HA guest of *node* by VMID. The result is empty if no prediction is possible."""
+    try:
+        report = simulate_scenario(cluster, Scenario(drained=(node,)) if drained else Scenario(lost=(node,)))
+    except Refused:
+        return {}
+    return {guest.vmid: guest for guest in report.guests if guest.under_ha and guest.source == node}
+
+
 def _guest_outcomes(
     cluster: Cluster,
     ha: HaModel,
@@ -179,20 +188,19 @@ def _non_ha_outcome(guest: Guest, move: ManualMove | None, *, is_lost: bool) -> 
 def _node_outcomes(
     cluster: Cluster, ha: HaModel, guests: Sequence[GuestForecast], unavailable: frozenset[str]
 ) -> Iterator[NodeForecast]:
-    known = {sid_of(guest): guest for guest in cluster.guests}
-    running = {sid for sid, guest in known.items() if guest.state is GuestState.RUNNING}
-    before = Counter(known[sid].node for sid in running)
+    before = Counter(guest.node for guest in cluster.guests if guest.state is GuestState.RUNNING)
     memory = cluster.answers(lambda node: node.hardware)
     arrivals: Counter[str] = Counter()
     departures: Counter[str] = Counter()
     arriving: Counter[str] = Counter()
     leaving: Counter[str] = Counter()
     for fate in guests:
-        guest_memory = guest_size(known[fate.sid]).memory
+        guest = cluster.guests_by_vmid[fate.vmid]
+        guest_memory = guest_size(guest).memory
         if fate.runs and fate.target and fate.target != fate.source:
             arrivals[fate.target] += 1
             arriving[fate.target] += guest_memory
-        if fate.sid in running and fate.target != fate.source:
+        if guest.state is GuestState.RUNNING and fate.target != fate.source:
             departures[fate.source] += 1
             leaving[fate.source] += guest_memory
     for node in sorted(ha.available_nodes.or_else(frozenset()) - unavailable):

@@ -49,6 +49,7 @@ from pvefleet.features.guests.sources.trials import RESTORE_TESTS, TrialOutcome,
 from pvefleet.features.ha.forecast import OutcomeKind
 from pvefleet.features.ha.manual_moves import undecided_targets
 from pvefleet.features.ha.rule_request import sid_of
+from pvefleet.features.ha.what_if import predict_ha_guests
 from pvefleet.features.ha.what_if_report import GuestForecast
 from pvefleet.features.recovery.guest_restore.decide import starts_after_node_failure
 from pvefleet.features.reporting.fields import common_fields
@@ -61,7 +62,6 @@ from pvefleet.features.runbooks.drill_backups import (
 from pvefleet.features.runbooks.drill_fixes import BACKUP_TOO_OLD, BLOCKER_FIXES, START_TOO_LATE, replication_fix
 from pvefleet.features.runbooks.drill_providers import StorageLoss, drill_with_providers
 from pvefleet.features.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, RestoreTest
-from pvefleet.features.runbooks.ha_predictions import predict_ha_guests
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.copy import best_copy
 from pvefleet.model.guests.guest import Guest

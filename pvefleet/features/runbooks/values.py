@@ -19,8 +19,8 @@ from pvefleet.features.guests.sources.archive_configs import excluded_disks
 from pvefleet.features.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_rank
 from pvefleet.features.guests.steps import import_commands
 from pvefleet.features.ha.rule_request import sid_of
+from pvefleet.features.ha.what_if import predict_ha_guests
 from pvefleet.features.reporting.fields import cluster_name
-from pvefleet.features.runbooks.ha_predictions import predict_ha_guests
 from pvefleet.features.runbooks.ha_rule_values import HaRuleValue, rules_using_node
 from pvefleet.features.runbooks.unread_sources import placement_failures
 from pvefleet.model.ceph import health as ceph_health
