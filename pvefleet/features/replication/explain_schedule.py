@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, tzinfo
+from bisect import bisect_left
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta, timezone, tzinfo
+from itertools import takewhile
 
 from pvefleet.core.errors import ExitCode
 from pvefleet.features.replication.report import ClockChangeRow, ScheduledRun, ScheduleReport
 from pvefleet.features.replication.rows import format_timestamp
 from pvefleet.features.replication.schedule import Schedule
-from pvefleet.features.replication.schedule_description import (
-    ClockChange,
-    clock_changes,
-    describe_schedule,
-    schedule_pitfalls,
-)
+from pvefleet.features.replication.schedule_description import describe_schedule, schedule_pitfalls
 from pvefleet.features.replication.schedule_parser import WEEKDAYS
+
+_DAY = 86400
 
 
 def schedule_report(
@@ -31,7 +31,7 @@ def schedule_report(
         meaning=describe_schedule(schedule),
         traps=pitfalls,
         runs=tuple(_run(run_time, zone, now) for run_time in schedule.runs(now, zone, count)),
-        clock_changes=tuple(_change(change, zone) for change in clock_changes(schedule, zone, now)),
+        clock_changes=tuple(_clock_change(schedule, zone, at) for at in _transitions(zone, now)),
         exit_code=ExitCode.WARNING if pitfalls else ExitCode.OK,
     )
 
@@ -41,15 +41,35 @@ def _run(at: int, zone: tzinfo, now: int) -> ScheduledRun:
     return ScheduledRun(format_timestamp(at, zone), weekday, format_timestamp(at, UTC), at - now)
 
 
-def _change(change: ClockChange, zone: tzinfo) -> ClockChangeRow:
-    gap = None
-    if change.last_run is not None and change.next_run is not None:
-        gap = change.next_run - change.last_run
+def _offset(zone: tzinfo, epoch: int) -> timedelta:
+    return datetime.fromtimestamp(epoch, zone).utcoffset() or timedelta()
+
+
+def _transitions(zone: tzinfo, start: int) -> Iterator[int]:
+    """Yield the times in the year after *start* at which the UTC offset of *zone* changes."""
+    for day in range(start, start + 366 * _DAY, _DAY):
+        if _offset(zone, day) != (after := _offset(zone, day + _DAY)):
+            yield day + bisect_left(range(day, day + _DAY), True, key=lambda second: _offset(zone, second) == after)
+
+
+def _clock_change(schedule: Schedule, zone: tzinfo, at: int) -> ClockChangeRow:
+    before, previous = _offset(zone, at - 1), _last_before(schedule, zone, at)
+    following = schedule.next_after(at - 1 if previous is None else previous, zone)
+    unchanged = None if previous is None else schedule.next_after(previous, timezone(before))
     return ClockChangeRow(
-        at=format_timestamp(change.at, zone),
-        shift_seconds=change.after - change.before,
-        last_run=None if change.last_run is None else format_timestamp(change.last_run, zone),
-        next_run=None if change.next_run is None else format_timestamp(change.next_run, zone),
-        apart_seconds=gap,
-        usual_seconds=change.usual_seconds,
+        at=format_timestamp(at, zone),
+        shift_seconds=int((_offset(zone, at) - before).total_seconds()),
+        last_run=None if previous is None else format_timestamp(previous, zone),
+        next_run=None if following is None else format_timestamp(following, zone),
+        apart_seconds=None if previous is None or following is None else following - previous,
+        usual_seconds=None if previous is None or unchanged is None else unchanged - previous,
     )
+
+
+def _last_before(schedule: Schedule, zone: tzinfo, at: int) -> int | None:
+    """Return the last run before *at*, looking back no further than a week."""
+    for lookback in (3600, 6 * 3600, _DAY, 7 * _DAY):
+        runs = list(takewhile(lambda run: run < at, schedule.runs(at - lookback, zone, 8 * 60)))
+        if runs:
+            return runs[-1]
+    return None

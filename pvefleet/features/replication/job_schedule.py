@@ -40,9 +40,8 @@ def validate_schedule(text: str, *, now: int) -> str:
 
 def schedule_findings(view: ReplicationView, job: str, node: str, text: str) -> Iterator[Finding]:
     """Yield the pitfalls of a job's schedule *text*, and its next runs on *node*."""
-    schedule, pitfalls = _parse_with_pitfalls(text)
-    owner = view.owners.get(node)
-    if pitfalls:
+    schedule, owner = parse(text), view.owners.get(node)
+    if pitfalls := schedule_pitfalls(schedule):
         message = f"the schedule {text} of replication job {job} may not run when you expect"
         yield SCHEDULE_MISLEADING.finding(job, message, pitfalls, schedule=text)
     zone = owner.zone if owner else None
@@ -52,13 +51,6 @@ def schedule_findings(view: ReplicationView, job: str, node: str, text: str) -> 
     runs = _next_runs(schedule, int(owner.clock), UTC if zone is None else zone.zone)
     message = f"replication job {job} runs {describe_schedule(schedule)}{name}; next runs:"
     yield JOB_SCHEDULE.finding(job, message, runs, schedule=text)
-
-
-@lru_cache(maxsize=256)
-def _parse_with_pitfalls(text: str) -> tuple[Schedule, tuple[str, ...]]:
-    """Return the parsed schedule and its pitfalls. Cached, because thousands of jobs can share a schedule."""
-    schedule = parse(text)
-    return schedule, tuple(schedule_pitfalls(schedule))
 
 
 @lru_cache(maxsize=256)

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta, timezone, tzinfo
+from datetime import UTC
 from functools import lru_cache
-from itertools import takewhile
 
 from pvefleet.features.replication.schedule import Field, Schedule
 from pvefleet.features.replication.schedule_parser import WEEKDAYS
@@ -16,7 +14,6 @@ MONTHS = (
     *("January", "February", "March", "April", "May", "June"),
     *("July", "August", "September", "October", "November", "December"),
 )
-_DAY = 86400
 _MAX_LISTED_TIMES = 6
 
 
@@ -66,13 +63,13 @@ def _describe_minutes(schedule: Schedule) -> str:
     if len(hours) * len(minutes) <= _MAX_LISTED_TIMES:
         return "at " + _join([f"{hour:02}:{minute:02}" for hour in hours for minute in minutes])
     pace = _describe_interval(minutes)
-    when = pace or f"at {_join([f':{minute:02}' for minute in minutes])} of every hour"
+    when = pace or f"at {_join([f':{minute:02}' for minute in minutes])}"
     if len(hours) == 24:
-        return when
+        return pace or f"{when} of every hour"
     if pace and len(hours) > 2 and hours == tuple(range(hours[0], hours[-1] + 1)):
         return f"{pace} from {hours[0]:02}:{minutes[0]:02} to {hours[-1]:02}:{minutes[-1]:02}"
     named = _describe_ranges([str(hour) for hour in range(24)], frozenset(hours))
-    return f"{pace or when.removesuffix(' of every hour')} of the hours {named}"
+    return f"{when} of the hours {named}"
 
 
 def _describe_interval(minutes: Sequence[int]) -> str:
@@ -119,6 +116,7 @@ def _describe_ranges(names: Sequence[str], chosen: frozenset[int]) -> str:
     return _join(phrases)
 
 
+@lru_cache(maxsize=1024)
 def schedule_pitfalls(schedule: Schedule) -> tuple[str, ...]:
     """Return the ways in which the event may behave unexpectedly, each as a sentence without a final period."""
     return tuple(_pitfalls(schedule))
@@ -194,72 +192,6 @@ def _repetition_pitfalls(schedule: Schedule) -> Iterator[str]:
             )
         elif (high + 1 - low) % max(part.step for part in field.parts if part.end is None):
             yield f"{field.text}{suffix} does not divide {period} evenly: the last interval is shorter than the others"
-
-
-@dataclass(frozen=True, slots=True)
-class ClockChange:
-    """A change of a time zone's UTC offset and its effect on an event. Times are Unix timestamps.
-
-    Attributes:
-        before: the UTC offset before the change, in seconds.
-        after: the UTC offset after the change, in seconds.
-        last_run: the last run before the change.
-        next_run: the first run after the change.
-        usual_seconds: the interval that these runs would have without the change.
-    """
-
-    at: int
-    before: int
-    after: int
-    last_run: int | None
-    next_run: int | None
-    usual_seconds: int | None
-
-
-def clock_changes(schedule: Schedule, zone: tzinfo, start: int) -> tuple[ClockChange, ...]:
-    """Return the clock changes in the year after *start*, with their effect on the event. A UTC event has none."""
-    if schedule.utc:
-        return ()
-    return tuple(_effect(schedule, zone, at) for at in _transitions(zone, start, start + 366 * _DAY))
-
-
-def _offset(zone: tzinfo, epoch: int) -> int:
-    offset = datetime.fromtimestamp(epoch, zone).utcoffset()
-    return int(offset.total_seconds()) if offset else 0
-
-
-def _transitions(zone: tzinfo, start: int, end: int) -> Iterator[int]:
-    for low in range(start, end, _DAY):
-        high = low + _DAY
-        if _offset(zone, low) == _offset(zone, high):
-            continue
-        first, last = low, high
-        while last - first > 1:
-            middle = (first + last) // 2
-            if _offset(zone, middle) == _offset(zone, low):
-                first = middle
-            else:
-                last = middle
-        yield last
-
-
-def _effect(schedule: Schedule, zone: tzinfo, at: int) -> ClockChange:
-    before, after = _offset(zone, at - 1), _offset(zone, at)
-    previous = _last_before(schedule, zone, at)
-    if previous is None:
-        return ClockChange(at, before, after, None, schedule.next_after(at - 1, zone), None)
-    unchanged = schedule.next_after(previous, timezone(timedelta(seconds=before)))
-    usual = None if unchanged is None else unchanged - previous
-    return ClockChange(at, before, after, previous, schedule.next_after(previous, zone), usual)
-
-
-def _last_before(schedule: Schedule, zone: tzinfo, at: int) -> int | None:
-    """Return the last run before *at*, looking back no further than a week."""
-    for lookback in (3600, 6 * 3600, _DAY, 7 * _DAY):
-        runs = list(takewhile(lambda run: run < at, schedule.runs(at - lookback, zone, 8 * 60)))
-        if runs:
-            return runs[-1]
-    return None
 
 
 _EVERY = re.compile(r"every\s+([0-9]+)?\s*(min|minute|minutes|hour|hours|h|day|days)", re.IGNORECASE)

@@ -9,8 +9,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pvefleet.features.replication.explain_schedule import schedule_report
+from pvefleet.features.replication.report import ClockChangeRow
 from pvefleet.features.replication.schedule_description import (
-    clock_changes,
     describe_schedule,
     effective_values,
     schedule_pitfalls,
@@ -135,27 +136,27 @@ def test_the_described_minutes_of_a_schedule_match_its_computed_runs(
     assert settled == set(effective_values(schedule.minute, 0, 59))
 
 
+def clock_changes(text: str, zone: ZoneInfo) -> tuple[ClockChangeRow, ...]:
+    return schedule_report(parse(text), zone.key, zone, now=START, count=1, taken_at="").clock_changes
+
+
 def test_a_daylight_saving_change_is_reported_with_the_runs_before_and_after_it() -> None:
-    spring, autumn = clock_changes(parse("2:30"), BERLIN, START)
+    spring, autumn = clock_changes("2:30", BERLIN)
 
-    assert (spring.before, spring.after) == (3600, 7200)
-    assert spring.next_run is not None
-    assert spring.last_run is not None
-    assert datetime.fromtimestamp(spring.next_run, BERLIN).isoformat() == "2026-03-30T02:30:00+02:00"
-    assert (spring.next_run - spring.last_run, spring.usual_seconds) == (47 * 3600, 24 * 3600)
-    assert datetime.fromtimestamp(autumn.at, UTC).isoformat() == "2026-10-25T01:00:00+00:00"
+    assert (spring.at, spring.shift_seconds) == ("2026-03-29T03:00:00+02:00", 3600)
+    assert (spring.last_run, spring.next_run) == ("2026-03-28T02:30:00+01:00", "2026-03-30T02:30:00+02:00")
+    assert (spring.apart_seconds, spring.usual_seconds) == (47 * 3600, 24 * 3600)
+    assert (autumn.at, autumn.shift_seconds) == ("2026-10-25T02:00:00+01:00", -3600)
 
-    _, autumn = clock_changes(parse("*/15"), BERLIN, START)
-    assert autumn.next_run is not None
-    assert autumn.last_run is not None
-    assert (autumn.next_run - autumn.last_run, autumn.usual_seconds) == (75 * 60, 15 * 60)
+    _, autumn = clock_changes("*/15", BERLIN)
+    assert (autumn.apart_seconds, autumn.usual_seconds) == (75 * 60, 15 * 60)
 
 
 def test_no_clock_changes_are_reported_for_utc_or_a_zone_without_daylight_saving() -> None:
-    assert clock_changes(parse("2:30 UTC"), BERLIN, START) == ()
-    assert clock_changes(parse("2:30"), ZoneInfo("Asia/Kolkata"), START) == ()
+    assert clock_changes("2:30 UTC", BERLIN) == ()
+    assert clock_changes("2:30", ZoneInfo("Asia/Kolkata")) == ()
 
 
 def test_an_expired_schedule_has_no_runs_around_a_daylight_saving_change() -> None:
-    change = clock_changes(parse("2019-03-12"), BERLIN, START)[0]
+    change = clock_changes("2019-03-12", BERLIN)[0]
     assert (change.last_run, change.next_run, change.usual_seconds) == (None, None, None)
