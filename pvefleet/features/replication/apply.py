@@ -19,7 +19,6 @@ from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.features.guests.placement import transfer_fit
 from pvefleet.features.guests.placement.replica_fit import (
     REPLICA_READS,
-    jobs_with_existing_replica,
     overwrite_findings,
     replica_fit_findings,
     run_loses_no_data,
@@ -32,7 +31,15 @@ from pvefleet.features.guests.steps.copy_estimate import longest_replication
 from pvefleet.features.replication.declared_jobs import Declaration, JobChange, diff_declared_jobs
 from pvefleet.features.replication.delete import job_removal_findings, unreplicated_data_lines
 from pvefleet.features.replication.job_schedule import schedule_findings
-from pvefleet.features.replication.steps import NewJob, OldJob, RemovalMode, create_step, delete_step, update_step
+from pvefleet.features.replication.steps import (
+    NewJob,
+    OldJob,
+    RemovalMode,
+    create_step,
+    delete_step,
+    new_jobs,
+    update_step,
+)
 from pvefleet.model.cluster import Cluster
 
 
@@ -126,16 +133,10 @@ class ApplyJobs(Procedure[ApplyPremise]):
     def premise(self, cluster: Cluster) -> ApplyPremise:
         view = replication_jobs.require_quorate_view(cluster)
         to_create, changed, undeclared = diff_declared_jobs(cluster, view, self.entries)
-        names = cluster.names
-        with_replica = jobs_with_existing_replica(cluster, to_create)
-        new = tuple(
-            NewJob(place.job, place.target, names.in_cluster(place.target), settings, place.job in with_replica)
-            for place, settings in to_create.items()
-        )
         to_remove = undeclared if self.prune else []
         surplus = tuple(OldJob(job.id, job.disabled) for job in to_remove if view.node_of(job.guest))
         orphans = tuple(OldJob(job.id) for job in to_remove if not view.node_of(job.guest))
-        return ApplyPremise(view.read_from, new, tuple(changed), surplus, orphans)
+        return ApplyPremise(view.read_from, new_jobs(cluster, to_create), tuple(changed), surplus, orphans)
 
     def lanes(self, premise: ApplyPremise) -> Iterator[Lane]:
         """Yield all steps in one lane, because every write to replication.cfg needs the same lock."""

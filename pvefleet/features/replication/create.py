@@ -16,11 +16,7 @@ from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.facts.pve.node_logins import REPLICATION
 from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.features.guests.placement import transfer_fit
-from pvefleet.features.guests.placement.replica_fit import (
-    REPLICA_READS,
-    jobs_with_existing_replica,
-    replica_fit_findings,
-)
+from pvefleet.features.guests.placement.replica_fit import REPLICA_READS, replica_fit_findings
 from pvefleet.features.guests.placement.replica_space import usage_lines
 from pvefleet.features.guests.placement.transfer_fit import transfer_findings
 from pvefleet.features.guests.placement.volume_fit import missing_base_volumes
@@ -28,7 +24,7 @@ from pvefleet.features.guests.replicas import jobs as replication_jobs
 from pvefleet.features.guests.replicas.jobs import JobSettings
 from pvefleet.features.guests.steps.copy_estimate import longest_replication
 from pvefleet.features.replication.job_schedule import schedule_findings
-from pvefleet.features.replication.steps import NewJob, create_step
+from pvefleet.features.replication.steps import NewJob, create_step, new_jobs
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import JobPlace, ReplicationView, effective_target
 
@@ -88,8 +84,8 @@ class CreateJob(Procedure[CreateJobPremise]):
             raise Refused(f"{self.target} is not a cluster node")
         if source == self.target:
             raise Refused(f"cannot replicate guest {self.guest} to {self.target}: the guest is on that node")
-        for job in view.jobs:
-            if job.guest == self.guest and effective_target(view, job) == self.target:
+        for job in view.jobs_of(self.guest):
+            if effective_target(view, job) == self.target:
                 message = f"job {job.id} already replicates guest {self.guest} to {self.target}"
                 if job.remove_job:
                     raise Refused(f"{message} and is being removed")
@@ -97,14 +93,11 @@ class CreateJob(Procedure[CreateJobPremise]):
                     "replication.update changes the job. Show its state", TaskCall("replication.status", self.guest)
                 )
                 raise Refused(message, hint=hint)
-        pve_name = cluster.names.in_cluster(self.target)
-        job_id = self._free_job_id(view)
-        copied = bool(jobs_with_existing_replica(cluster, [JobPlace(job_id, source, self.target)]))
-        new_job = NewJob(job_id, self.target, pve_name, self.settings, copied)
+        (new_job,) = new_jobs(cluster, {JobPlace(self._free_job_id(view), source, self.target): self.settings})
         return CreateJobPremise(replication_jobs.pvesr_node(view, self.guest), new_job)
 
     def lanes(self, premise: CreateJobPremise) -> Iterator[Lane]:
         yield Lane((create_step(premise.job, through=premise.through),))
 
     def _free_job_id(self, view: ReplicationView) -> str:
-        return replication_jobs.next_job_id({job.id for job in view.jobs}, self.guest)
+        return replication_jobs.next_job_id(view.jobs_by_id, self.guest)

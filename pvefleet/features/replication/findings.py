@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import TYPE_CHECKING
 
 from parsers.replication_cfg import ReplicationJob
@@ -35,7 +35,7 @@ from pvefleet.core.findings.replication import (
     REPLICATION_TARGET_OFFLINE,
     SCHEDULE_MISLEADING,
 )
-from pvefleet.core.formatting import count, span
+from pvefleet.core.formatting import count, span, utc_time
 from pvefleet.core.native_errors import without_long_lists
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.replicas.lost_disks import datasets_of_guest, lost_disk_findings, without_disks
@@ -69,18 +69,10 @@ _TARGET_REMOVED = (
         "Remove the job, because {node} has left the cluster", TaskCall("replication.delete {subject} --forget")
     ),
 )
-_TARGET_OFFLINE = (
-    remark("The job cannot run until {node} is back online"),
-    pvefleet_step("Check the nodes", TaskCall("cluster.status")),
-)
-_SOURCE_NOT_QUORATE = (
-    remark("The job cannot run until its source node is quorate"),
-    pvefleet_step("Check the nodes", TaskCall("cluster.status")),
-)
-_SOURCE_UNREAD = (
-    remark("The job's source node could not be read"),
-    pvefleet_step("Check the nodes", TaskCall("cluster.status")),
-)
+_CHECK_NODES = pvefleet_step("Check the nodes", TaskCall("cluster.status"))
+_TARGET_OFFLINE = (remark("The job cannot run until {node} is back online"), _CHECK_NODES)
+_SOURCE_NOT_QUORATE = (remark("The job cannot run until its source node is quorate"), _CHECK_NODES)
+_SOURCE_UNREAD = (remark("The job's source node could not be read"), _CHECK_NODES)
 _RUN_IN_PROGRESS = (
     manual_step("Wait for the run that is in progress"),
     pvefleet_step("Show its log", TaskCall("replication.log --job {subject}")),
@@ -102,7 +94,7 @@ _RUN_WITH_CHECK = replace(_RUN_AGAIN, text="Run the job; its plan first checks t
 _RETRY = replace(_RUN_AGAIN, text="run the job again", condition="If the logged error was temporary")
 _KEEP_DISABLED = (
     manual_step("Keep the job disabled until {node} is back, because {node} may have unreplicated data"),
-    pvefleet_step("Check the nodes", TaskCall("cluster.status")),
+    _CHECK_NODES,
 )
 
 
@@ -342,7 +334,7 @@ def _job_name(row: JobRow) -> str:
 def _last_sync(row: JobRow) -> str:
     """Return the time of the last successful run in UTC, which views convert to the operator's time zone."""
     try:
-        return f"{datetime.fromisoformat(row.last_sync or '').astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
+        return utc_time(datetime.fromisoformat(row.last_sync or "").timestamp())
     except ValueError:
         return row.last_sync or "unknown"
 

@@ -19,7 +19,7 @@ _SHOWN_LINES = 6
 def log_owner(cluster: Cluster, job: str) -> str | None:
     """Return the node that runs *job*; None if no node does, or if the guest list could not be read."""
     view = cluster.replication
-    known, holders = {configured.id for configured in view.jobs}, _nodes_with_log(view, job)
+    known, holders = view.jobs_by_id, _nodes_with_log(view, job)
     if job not in known and not holders:
         require_read(cluster, "replication.jobs")
         names = ", ".join(sorted(known)[:12]) or "none"

@@ -158,9 +158,8 @@ def _findings(
     unsalvaged = {
         (vmid, node): with_way_back(cluster, finding, vmid=vmid, node=node)
         for (vmid, node), finding in unsalvaged_findings(cluster).items()
+        if vmids is None or vmid in vmids
     }
-    if vmids is not None:
-        unsalvaged = {(vmid, node): finding for (vmid, node), finding in unsalvaged.items() if vmid in vmids}
     about_jobs = (*job_findings(cluster, view, rows, rpo_seconds=rpo_seconds), *configuration_findings(view))
     about_jobs = tuple(_with_rescue_advice(cluster, view, about_jobs, unsalvaged))
     return sort_by_severity(

@@ -6,7 +6,7 @@ minute, and then runs or removes jobs. A run that has already started continues.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
@@ -20,13 +20,13 @@ from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.engine.targets import Access, Target, job_targets
-from pvefleet.features.guests.placement.replica_fit import enabling_loses_no_data
+from pvefleet.features.guests.placement.replica_fit import enabling_loses_no_data, jobs_with_existing_replica
 from pvefleet.features.guests.replicas import jobs as replication_jobs
 from pvefleet.features.guests.replicas import last_copy
 from pvefleet.features.guests.replicas.jobs import JobSettings
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.replicas.jobs import effective_target
+from pvefleet.model.replicas.jobs import JobPlace, effective_target
 from pvefleet.model.verdict import MET, Check, Verdict, first_unmet
 
 COMMAND_TIMEOUT = 30.0
@@ -53,6 +53,15 @@ class NewJob:
     copied: bool = False
 
 
+def new_jobs(cluster: Cluster, wanted: Mapping[JobPlace, JobSettings]) -> tuple[NewJob, ...]:
+    """Return the jobs to create at these places."""
+    with_replica = jobs_with_existing_replica(cluster, wanted)
+    return tuple(
+        NewJob(place.job, place.target, cluster.names.in_cluster(place.target), settings, place.job in with_replica)
+        for place, settings in wanted.items()
+    )
+
+
 @dataclass(frozen=True, slots=True)
 class OldJob:
     """A replication job to remove."""
@@ -72,6 +81,7 @@ class RemovalMode(StrEnum):
     """Delete the job from replication.cfg immediately, and change nothing else."""
 
 
+_UPDATE_ACCESS = (Access.DISCARDS, Access.CREATES)
 _OPTIONS = {RemovalMode.DELETE: (), RemovalMode.KEEP: ("--keep", "1"), RemovalMode.FORGET: ("--force", "1")}
 _TITLE_SUFFIXES = {
     RemovalMode.DELETE: " and delete the replica",
@@ -93,8 +103,7 @@ def _step(
     title: str,
     argv: Sequence[str],
     done: Check,
-    targets: tuple[Target, ...],
-    *,
+    *accesses: Access,
     through: str,
     gate: tuple[Check, ...] = (),
     revert: Revert | None = None,
@@ -111,7 +120,7 @@ def _step(
         title=title,
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *gate),
         act=(with_comment_change(command, CommentOwner.JOB, argv[1], *comments),),
-        targets=targets,
+        targets=job_targets(argv[1], *accesses),
         done=(done,),
         timeout=STEP_TIMEOUT,
         expects=expects,
@@ -128,36 +137,20 @@ def disable_step(job: str, *, through: str) -> ActionStep:
         f"disable replication job {job}",
         ("disable", job),
         partial(replication_jobs.job_is_disabled, job=job),
-        job_targets(job),
         through=through,
         expects=expected_findings.disabled_jobs(job, until=""),
         revert=Revert.on_undo(undo),
     )
 
 
-def enable_step(
-    job: str,
-    *,
-    through: str,
-    gate: tuple[Check, ...] = (),
-    revert: Revert | None = None,
-) -> ActionStep:
+def enable_step(job: str, *, through: str, gate: tuple[Check, ...] = (), revert: Revert | None = None) -> ActionStep:
     """Return the step that enables a job. Its next run makes the target an exact copy of the source.
 
     *gate* must therefore prove that the target holds no data that is still needed.
     """
     enabled = partial(replication_jobs.job_is_enabled, job=job)
     title = f"enable replication job {job}"
-    return _step(
-        f"enable/{job}",
-        title,
-        ("enable", job),
-        enabled,
-        job_targets(job),
-        through=through,
-        gate=gate,
-        revert=revert,
-    )
+    return _step(f"enable/{job}", title, ("enable", job), enabled, through=through, gate=gate, revert=revert)
 
 
 def create_step(new: NewJob, *, through: str) -> ActionStep:
@@ -168,42 +161,36 @@ def create_step(new: NewJob, *, through: str) -> ActionStep:
     argv += ["--comment", settings.comment] if settings.comment else []
     argv += ["--disable", "1"] if settings.disabled else []
     created = partial(replication_jobs.job_has_settings, job=new.id, target=new.target, settings=settings)
-    title, targets = f"create replication job {new.id} to {new.target}", job_targets(new.id, Access.CREATES)
+    title = f"create replication job {new.id} to {new.target}"
 
     undo = delete_step((OldJob(new.id),), RemovalMode.KEEP if new.copied else RemovalMode.DELETE, through=through)
-    return _step(f"create/{new.id}", title, argv, created, targets, through=through, revert=Revert.on_undo(undo))
+    return _step(f"create/{new.id}", title, argv, created, Access.CREATES, through=through, revert=Revert.on_undo(undo))
 
 
 def update_step(
-    job: str,
-    target: str,
-    before: JobSettings,
-    after: JobSettings,
-    *,
-    through: str,
-    gate: tuple[Check, ...] = (),
+    job: str, target: str, before: JobSettings, after: JobSettings, *, through: str, gate: tuple[Check, ...] = ()
 ) -> ActionStep:
     """Return the step that changes the settings of a job to *target*. Its undo restores the previous settings.
 
     If the change enables the job, *gate* must prove that the target holds no data that is still needed.
     """
-    undo_gate = (partial(enabling_loses_no_data, job=job),) if after.disabled and not before.disabled else ()
+    has_settings = partial(replication_jobs.job_has_settings, job=job, target=target)
     undo = _step(
         f"restore/{job}",
         f"restore the previous settings of replication job {job}",
         ("update", job, *_update_options(after, before)),
-        partial(replication_jobs.job_has_settings, job=job, target=target, settings=before, replaced=after.comment),
-        job_targets(job, Access.DISCARDS, Access.CREATES),
+        partial(has_settings, settings=before, replaced=after.comment),
+        *_UPDATE_ACCESS,
         through=through,
-        gate=undo_gate,
+        gate=(partial(enabling_loses_no_data, job=job),) if after.disabled and not before.disabled else (),
         comments=(after.comment, before.comment),
     )
     return _step(
         f"update/{job}",
         f"update replication job {job}",
         ("update", job, *_update_options(before, after)),
-        partial(replication_jobs.job_has_settings, job=job, target=target, settings=after),
-        job_targets(job, Access.DISCARDS, Access.CREATES),
+        partial(has_settings, settings=after),
+        *_UPDATE_ACCESS,
         through=through,
         gate=gate,
         comments=(before.comment, after.comment),
