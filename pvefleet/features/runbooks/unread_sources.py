@@ -91,7 +91,7 @@ def _failed(
     """
     for seen in polled(*observations) if node.responded else observations:
         problem = seen.problem
-        if problem is None or problem.kind is ProblemKind.ABSENT or NOT_KEPT in problem.message:
+        if problem is None or problem.kind is ProblemKind.ABSENT or problem.message == NOT_KEPT:
             continue
         if not kinds or problem.kind in kinds:
             source = "" if seen.source in problem.message else f"{seen.source}: "

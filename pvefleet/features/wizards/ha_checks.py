@@ -58,13 +58,9 @@ def simulate_node_failures(projected: Cluster) -> tuple[tuple[NodeLoss, ...], tu
         managed = [guest for guest in report.guests if guest.under_ha]
         recovered = [guest for guest in managed if guest.fate is OutcomeKind.RECOVERED and guest.runs]
         stuck = [guest for guest in managed if guest.fate is OutcomeKind.STUCK]
-        outcomes.append(
-            NodeLoss(
-                node=node,
-                restarted=tuple(f"{guest.sid} -> {guest.target}" for guest in recovered),
-                down=tuple(_stays_down(guest, replicas.get(guest.vmid, ())) for guest in stuck),
-            )
-        )
+        restarted = tuple(f"{guest.sid} -> {guest.target}" for guest in recovered)
+        reasons = tuple((guest.sid, _stays_down(guest, replicas.get(guest.vmid, ()))) for guest in stuck)
+        outcomes.append(NodeLoss(node, restarted, tuple(map(": ".join, reasons)), reasons))
         for finding in report.findings:
             if finding.code == GUESTS_WITHOUT_NODE:
                 without_node += [guest.sid for guest in stuck]
@@ -81,7 +77,7 @@ def simulate_node_failures(projected: Cluster) -> tuple[tuple[NodeLoss, ...], tu
 def _stays_down(guest: GuestForecast, replicas: Collection[str]) -> str:
     """Return why a guest stays down. Name its replicas, because HA may have chosen the only node without one."""
     where = f" (the guest is replicated to {', '.join(sorted(replicas))})" if replicas else ""
-    return f"{guest.sid}: {guest.why}{where}"
+    return guest.why + where
 
 
 def guests_to_start(cluster: Cluster, answers: HaAnswers) -> tuple[str, ...]:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pvefleet.cli.views.console import console
 from pvefleet.cli.views.translation import _
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.core.formatting import one_line
+from pvefleet.core.formatting import in_parentheses, one_line
 from pvefleet.features.wizards.questions_view import Prompter, WrongAnswerError, one_of, parse_number, yes_or_no
 from pvefleet.model.guests.guest import Guest
 
@@ -141,7 +141,7 @@ def _checked(typed: str, check: Check) -> str:
     try:
         check(typed)
     except (UsageError, Refused) as error:
-        raise WrongAnswerError("{why}", why=f"{error.message} ({error.hint})".removesuffix(" ()")) from error
+        raise WrongAnswerError("{why}", why=error.message + in_parentheses(error.hint)) from error
     return typed
 
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
+from pvefleet.core.stored_names import NOT_STORED
 from pvefleet.features.wizards.report import Result
 
 
@@ -65,6 +66,8 @@ class NodeLoss:
     node: str
     restarted: tuple[str, ...]
     down: tuple[str, ...]
+    reasons: tuple[tuple[str, str], ...] = field(default=(), metadata=NOT_STORED)
+    """The same as *down*, as pairs of a guest and its reason."""
 
 
 class HaStageKind(StrEnum):

@@ -55,7 +55,7 @@ def print_ha_wizard(report: HaWizardReport, console: Console) -> None:
     console.print(Text(say(_("Estimated outcome if a node fails after these changes:")), "title"))
     for loss in report.losses:
         lines = [Text(", ".join(loss.restarted))] if loss.restarted else []
-        lines += [Text(say(_("{} stays down: {}")).format(*line.split(": ", 1)), "bad") for line in loss.down]
+        lines += [Text(say(_("{} stays down: {}")).format(sid, reason), "bad") for sid, reason in loss.reasons]
         lines = lines or [Text(say(_("no HA resource needs recovery")))]
         print_labeled(f"{loss.node}: ", "", Text("\n").join(lines), console)
     console.print()
