@@ -51,12 +51,9 @@ def model_lab(cluster: Cluster) -> LabModel:
     if record is None or not replication.storages.is_read:
         message = "cannot build the lab: corosync.conf or storage.cfg could not be read from any node"
         raise Refused(message, hint=pvefleet_step("check the cluster", TaskCall("cluster.status")))
-    names = cluster.names
-    pve_names = {peer.name: names.in_cluster(peer.name) for peer in cluster.membership.peers}
-    first, links = (
-        next(iter(pve_names.values())),
-        len({link for node in record.conf.nodes for link, _ in node.addresses}),
-    )
+    pve_names = {peer.name: cluster.names.in_cluster(peer.name) for peer in cluster.membership.peers}
+    first = next(iter(pve_names.values()))
+    links = len({link for node in record.conf.nodes for link, _ in node.addresses})
     guests = [guest for guest in cluster.guests if guest.outside is None and guest.node in pve_names and guest.conf]
     storages = "".join(_storage_section(storage) for storage in replication.storages.value.values())
     orders: list[LabRequest] = [("shell", first, "cat >/etc/pve/storage.cfg", storages)]
@@ -65,22 +62,16 @@ def model_lab(cluster: Cluster) -> LabModel:
         ("shell", pve_names[guest.node], _create_guest_command(guest, replication.storages.value)) for guest in guests
     ]
     owners = {guest.vmid: pve_names[guest.node] for guest in guests}
-    for job in (
-        job for job in replication.jobs if job.guest in owners and effective_target(replication, job) in pve_names
-    ):
-        create = ("pvesr", "create-local-job", job.id, pve_names[effective_target(replication, job)])
+    for job in replication.jobs:
+        target = pve_names.get(effective_target(replication, job))
+        if job.guest not in owners or target is None:
+            continue
         schedule = ("--schedule", job.schedule) if job.schedule else ()
-        orders += [
-            ("shell", owners[job.guest], text)
-            for text in (shlex.join((*create, *schedule)), _REPLICATE.format(job=job.id))
-        ]
+        create = shlex.join(("pvesr", "create-local-job", job.id, target, *schedule))
+        orders += [("shell", owners[job.guest], text) for text in (create, _REPLICATE.format(job=job.id))]
         orders += [("shell", first, f"pvesr disable {job.id}")] if job.disabled else []
-    ha = cluster.ha
-    orders += [
-        ("shell", first, f"cat >/etc/pve/ha/{name}.cfg", text)
-        for name, text in _ha_files(ha, pve_names).items()
-        if text
-    ]
+    files = _ha_files(cluster.ha, pve_names)
+    orders += [("shell", first, f"cat >/etc/pve/ha/{name}.cfg", text) for name, text in files.items() if text]
     oldest = min((pve_release(node)[:2] for node in cluster.responding_nodes if pve_release(node)), default=(9, 2))
     pve = "8" if oldest < (9,) else "9.0" if oldest < (9, 2) else "9.2" if oldest < (9, 3) else "9.3"
     spec = {
@@ -140,7 +131,7 @@ def _create_guest_command(guest: Guest, storages: Mapping[str, Storage]) -> str:
             argv += [f"--{key}", value]
         elif _DISK.fullmatch(key) and storage in storages and "media=cdrom" not in value:
             argv += [f"--{key}", f"{storage}:1{',replicate=0' if 'replicate=0' in value else ''}"]
-    runs = guest.state is not GuestState.STOPPED and dict(options).get("template") != "1"
+    runs = guest.state is not GuestState.STOPPED and not guest.is_template
     return shlex.join(argv) + (f" && {argv[0]} start {guest.vmid}" if runs else "")
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from pvefleet.cli.consent import parse_accepts
@@ -52,7 +52,10 @@ def list_runbooks(fleet: Fleet, language: str) -> RunbookListReport:
 
 @dataclass(frozen=True, slots=True)
 class RunbookContext:
-    """A runbook, the parameter values that are *given*, and the current state of the cluster."""
+    """A runbook, the parameter values that are *given*, and the current state of the cluster.
+
+    *error* is raised if the runbook would be incomplete because a source was not read.
+    """
 
     runbook: Runbook
     given: Mapping[str, str]
@@ -60,48 +63,45 @@ class RunbookContext:
     findings: Sequence[Finding]
     templates: Templates
     accept: Sequence[str] = ()
+    error: type[Refused] = Refused
 
-    def resolve_parameters(self, error: type[Refused] = Refused, *, rehearsing: bool = False) -> ResolvedParameters:
+    def resolve_parameters(self, *, rehearsing: bool = False) -> ResolvedParameters:
         """Return the parameters. Raise *error* if a given guest or job is unknown because a source was not read."""
         try:
             return resolve_parameters(self.runbook, self.templates, self.given, self.findings, rehearsing=rehearsing)
         except UsageError as mistake:
             unread = unread_findings(self.runbook, self.given, self.facts)
             if blocking := [finding for finding in unread if not finding.acceptable]:
-                raise self._incomplete_error(blocking, error) from mistake
+                raise self._incomplete_error(blocking) from mistake
             raise
 
-    def _incomplete_error(self, blocking: Sequence[Finding], error: type[Refused]) -> Refused:
-        more = " …" if blocking[_MAX_LISTED:] else ""
-        reasons = "; ".join(finding.message for finding in blocking[:_MAX_LISTED]) + more
+    def _incomplete_error(self, blocking: Sequence[Finding]) -> Refused:
+        reasons = _shortened([finding.message for finding in blocking], "; ")
         message = f"runbook {self.runbook.name} would be incomplete ({blocking[0].code}): {reasons}"
-        return error(message, hint=blocking[0].advice)
+        return self.error(message, hint=blocking[0].advice)
 
     @property
     def notes(self) -> tuple[str, ...]:
-        """Notes on what is missing or assumed because nodes, pools or files could not be read."""
+        """Notes on what could not be read, on the origin of the commands, and on problems in the runbook's files."""
+        runbook = self.runbook
+        origin = [f"The commands come from {runbook.file}."] if runbook.own and runbook.translation_file else []
+        return (*self._unread_notes(), *origin, *runbook.ignored, *runbook.translation_gaps)
+
+    def _unread_notes(self) -> Iterator[str]:
+        """Yield what is missing or assumed because nodes, pools or files could not be read."""
         translate = translator(self.runbook.language)
-        unread = [node.name for node in self.facts.nodes if not node.responded]
         if not self.facts.responding_nodes:
-            return (
-                translate(_("No node could be read. This runbook is based on hosts.toml only and lists no guests.")),
-            )
-        pools = [node.name for node in self.facts.responding_nodes if node.has_unknown_replicas]
-        templates = (
-            (unread, translate(_("Could not read {nodes}. It is unknown which guests were running there."))),
-            (
-                pools,
-                translate(_("Could not read the ZFS pools of {nodes}. Replicas are assumed on every job's target.")),
-            ),
-        )
-        notes = tuple(text.format(nodes=", ".join(nodes)) for nodes, text in templates if nodes)
+            yield translate(_("No node could be read. This runbook is based on hosts.toml only and lists no guests."))
+            return
+        if unread := [node.name for node in self.facts.nodes if not node.responded]:
+            note = _("Could not read {nodes}. It is unknown which guests were running there.")
+            yield translate(note).format(nodes=", ".join(unread))
+        if pools := [node.name for node in self.facts.responding_nodes if node.has_unknown_replicas]:
+            note = _("Could not read the ZFS pools of {nodes}. Replicas are assumed on every job's target.")
+            yield translate(note).format(nodes=", ".join(pools))
         if files := unread_config_files(self.facts):
-            template = translate(_("Could not read {files}. Commands that depend on these files are missing."))
-            return (
-                *notes,
-                template.format(files=", ".join(files[:_MAX_LISTED]) + (" …" if files[_MAX_LISTED:] else "")),
-            )
-        return notes
+            note = _("Could not read {files}. Commands that depend on these files are missing.")
+            yield translate(note).format(files=_shortened(files, ", "))
 
     def unread_sources(self, resolved: ResolvedParameters) -> tuple[Finding, ...]:
         """Return a finding for each source that the runbook depends on and that did not answer."""
@@ -112,14 +112,14 @@ class RunbookContext:
             findings += tuple(finding for finding in timeout_findings(self.facts) if finding.message not in reported)
         return findings
 
-    def filled(self, resolved: ResolvedParameters, error: type[Refused] = Refused) -> FilledRunbook:
+    def filled(self, resolved: ResolvedParameters) -> FilledRunbook:
         """Fill the runbook in. Raise *error* if a source was not read, unless the operator has accepted that."""
         unread = self.unread_sources(resolved)
         # A timeout may not recur, so an --accept that matches nothing is not an error here.
         weighed = replace(assess_risks(unread, parse_accepts(self.accept)), unmatched=())
         require_valid_accepts(weighed)
         if blocking := sorted(weighed.blocking, key=lambda finding: finding.acceptable):
-            raise self._incomplete_error(blocking, error)
+            raise self._incomplete_error(blocking)
         filled = fill_runbook(self.runbook, resolved)
         warning = translator(self.runbook.language)(_("Steps may be missing or wrong: {source} (accepted: {reason})"))
         notes = (
@@ -128,16 +128,16 @@ class RunbookContext:
         )
         return replace(filled, intro=(*notes, *filled.intro))
 
-    def report(self, resolved: ResolvedParameters, error: type[Refused] = Refused) -> RunbookReport:
+    def report(self, resolved: ResolvedParameters) -> RunbookReport:
         """Return the report with the filled-in runbook."""
         runbook = self.runbook
         not_applicable = f"runbook {runbook.name} does not apply to this cluster (it requires: {runbook.clusters.text})"
         return RunbookReport(
             cluster=cluster_name(self.facts),
             taken_at=self.facts.taken_at,
-            runbook=self.filled(resolved, error),
+            runbook=self.filled(resolved),
             findings=matching.matching_findings(runbook, self.templates, self.findings),
-            notes=(*self.notes, *_file_notes(runbook)),
+            notes=self.notes,
             refusal=""
             if applies_to_cluster(runbook, self.templates) or not self.facts.responding_nodes
             else not_applicable,
@@ -146,10 +146,8 @@ class RunbookContext:
         )
 
 
-def _file_notes(runbook: Runbook) -> tuple[str, ...]:
-    """Return the problems in the runbook's files and, for an operator's translation, the file with its commands."""
-    origin = [f"The commands come from {runbook.file}."] if runbook.own and runbook.translation_file else []
-    return (*origin, *runbook.ignored, *runbook.translation_gaps)
+def _shortened(texts: Sequence[str], separator: str) -> str:
+    return separator.join(texts[:_MAX_LISTED]) + (" …" if texts[_MAX_LISTED:] else "")
 
 
 def load_runbook_context(fleet: Fleet, name: str, settings: Sequence[str], language: str) -> RunbookContext:
@@ -169,9 +167,8 @@ def show_runbook(
     fleet: Fleet, name: str, *, settings: Sequence[str], language: str, accept: Sequence[str] = ()
 ) -> RunbookReport:
     """Return the runbook *name*, filled in for this cluster."""
-    context = replace(load_runbook_context(fleet, name, settings, language), accept=accept)
-    report = context.report(context.resolve_parameters(SourceUnread), SourceUnread)
-    return report.for_path(name)
+    context = replace(load_runbook_context(fleet, name, settings, language), accept=accept, error=SourceUnread)
+    return context.report(context.resolve_parameters()).for_path(name)
 
 
 def printable_runbook(
@@ -181,13 +178,10 @@ def printable_runbook(
 
     If the first parameter is a node and has no value, the report contains one copy for each node.
     """
-    context = replace(load_runbook_context(fleet, name, settings, language), accept=accept)
+    context = replace(load_runbook_context(fleet, name, settings, language), accept=accept, error=SourceUnread)
     context = replace(context, templates=context.templates.with_values({"on_paper": True}))
-    runbook, resolved, nodes = (
-        context.runbook,
-        context.resolve_parameters(SourceUnread),
-        context.templates.values["nodes"],
-    )
+    runbook, nodes = context.runbook, context.templates.values["nodes"]
+    resolved = context.resolve_parameters()
     first = runbook.parameters[0] if runbook.parameters else None
     variants = [resolved]
     if first and first.kind is ParameterKind.NODE and not resolved.settings[0].value:
@@ -199,8 +193,8 @@ def printable_runbook(
         cluster=cluster_name(context.facts),
         taken_at=context.facts.taken_at,
         nodes=tuple(NodeAddresses(node.pve, node.login, tuple(node.links.values()), node.bmc) for node in nodes),
-        copies=tuple(context.filled(copy, SourceUnread) for copy in variants),
-        notes=(*context.notes, *_file_notes(runbook)),
+        copies=tuple(map(context.filled, variants)),
+        notes=context.notes,
         guests=tuple(
             GuestRow(
                 guest.id,

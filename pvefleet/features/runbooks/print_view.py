@@ -11,6 +11,7 @@ from typing import Any
 
 from rich.console import Console
 
+from pvefleet.cli.views.findings import Translate
 from pvefleet.cli.views.translation import _, translator
 from pvefleet.core.formatting import duration
 from pvefleet.features.runbooks.filled import Check, Condition, FilledRunbook, FilledStep, NativeCommand
@@ -18,7 +19,7 @@ from pvefleet.features.runbooks.plain_text import markdown_parser, strip_markup
 from pvefleet.features.runbooks.report import GuestRow, PaperReport
 from pvefleet.features.runbooks.shell_quoting import split_comment
 from pvefleet.features.runbooks.templates import escape_markdown
-from pvefleet.features.runbooks.view import Translate, command_line
+from pvefleet.features.runbooks.view import command_line
 
 _INSTRUCTIONS = _(
     "Run each command as root on the node shown in the prompt (`NODE#`). Skip the step if an *Only if* check does not "

@@ -21,7 +21,6 @@ class RunbookError(UsageError):
             "", TaskCall("--help runbook.lint"), condition="for a summary of the runbook syntax"
         )
         super().__init__(f"{file}: line {line}: {what}", hint=hint)
-        self.file, self.line, self.what = file, line, what
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from rich.console import Console
 from rich.padding import Padding
 from rich.text import Text
 
 from pvefleet.cli.views.console import print_labeled, print_message, print_next_steps, table
-from pvefleet.cli.views.findings import print_findings
+from pvefleet.cli.views.findings import Translate, print_findings
 from pvefleet.cli.views.rows import Cell, Column, print_rows
 from pvefleet.cli.views.run import FAILED, phase_label
 from pvefleet.cli.views.translation import _, translator
@@ -20,7 +20,6 @@ from pvefleet.features.runbooks.filled import Condition, FilledStep
 from pvefleet.features.runbooks.plain_text import spans, strip_markup, table_cells
 from pvefleet.features.runbooks.report import LintReport, RehearsalReport, RunbookListReport, RunbookReport
 
-Translate = Callable[[str], str]
 _INDENT = "    "
 
 
