@@ -8,12 +8,16 @@ from dataclasses import replace
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import utc_time
 from pvefleet.features.ha.blocked_recovery import blocking_resources
-from pvefleet.features.ha.migration_loops import migration_loop_findings
 from pvefleet.features.ha.report import FailoverRow, HaGroupsReport, HaReport, HaRulesReport, HaServiceRow, HaSummary
 from pvefleet.features.ha.report_rows import group_rows, manager_row, node_rows, rule_rows, service_rows, summarize_ha
 from pvefleet.features.ha.rule_compliance import RuleEvaluation, evaluate_rules
 from pvefleet.features.ha.rule_findings import group_findings, ha_file_findings, ha_source_findings, rule_findings
-from pvefleet.features.ha.status_findings import lrm_findings, manager_findings, resource_findings
+from pvefleet.features.ha.status_findings import (
+    lrm_findings,
+    manager_findings,
+    migration_loop_findings,
+    resource_findings,
+)
 from pvefleet.features.ha.suspended_rules import suspended_rule_findings
 from pvefleet.features.reporting.fields import CommonFields, common_fields, sort_by_severity
 from pvefleet.model.cluster import Cluster

@@ -9,7 +9,6 @@ from __future__ import annotations
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.ha.state import HaModel
 from pvefleet.model.verdict import MET, Verdict, blocked, failed_permanently, unmet
 
 _ATTEMPTS, _ACCEPT_SECONDS = 4, 25
@@ -48,7 +47,8 @@ def crm_accepts_commands(cluster: Cluster) -> Verdict:
 def resource_accepts_commands(cluster: Cluster, *, sid: str) -> Verdict:
     """Check that the resource is in its requested state, ``started`` or ``stopped``, in which HA accepts commands."""
     view = cluster.ha
-    service, wanted = view.services.get(sid), _target_state(view, sid)
+    service, resource = view.services.get(sid), view.resources.or_else({}).get(sid)
+    wanted = "stopped" if resource and resource.state in ("stopped", "disabled") else "started"
     if service is None:
         return unmet(f"the CRM does not manage {sid}")
     if service.state == "error":
@@ -56,11 +56,6 @@ def resource_accepts_commands(cluster: Cluster, *, sid: str) -> Verdict:
     if service.state != wanted:
         return unmet(f"HA resource {sid} is in state {service.state}, in which the CRM drops commands")
     return MET
-
-
-def _target_state(view: HaModel, sid: str) -> str:
-    resource = view.resources.or_else({}).get(sid)
-    return "stopped" if resource and resource.state in ("stopped", "disabled") else "started"
 
 
 def is_resource_on_node(cluster: Cluster, *, sid: str, node: str) -> Verdict:

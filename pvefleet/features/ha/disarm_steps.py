@@ -138,7 +138,7 @@ def arm_step(
         gate=(is_safe_to_arm, partial(cluster_health.is_pmxcfs_writable, node=through)),
         gate_timeout=gate_timeout,
         act=act,
-        consequences=Consequences(changes_ha=partial(_with_ha_armed, left_ignored=left_ignored)),
+        consequences=Consequences(changes_ha=lambda _, ha: armed_model(ha, left_ignored)),
         done=done,
         settled=(*guest_state.promise_checks(promises), are_lrms_reporting, are_resources_protected),
         timeout=_STEP_TIMEOUT + _MANAGER_LOCK_TIMEOUT,
@@ -154,10 +154,6 @@ def armed_model(ha: HaModel, left_ignored: Sequence[str] = ()) -> HaModel:
         return ha
     ignored = (sid for sid, resource in ha.resources.value.items() if resource.state == "ignored")
     return with_resources(ha, (ResourceUpdate(sid, "started") for sid in ignored if sid not in left_ignored))
-
-
-def _with_ha_armed(_cluster: Cluster, ha: HaModel, *, left_ignored: Sequence[str]) -> HaModel:
-    return armed_model(ha, left_ignored)
 
 
 def is_safe_to_arm(cluster: Cluster) -> Verdict:
@@ -182,10 +178,7 @@ def is_safe_to_arm(cluster: Cluster) -> Verdict:
             return unmet(f"{node.name} reports a different corosync membership than the other nodes")
         if not status.quorate:
             return unmet(f"{node.name} is not quorate")
-    if (
-        len({node.quorum.value.ring_id for node in cluster.nodes if node.name not in offline and node.quorum.or_none})
-        > 1
-    ):
+    if len({node.quorum.value.ring_id for node in cluster.nodes if node.name not in offline}) > 1:
         return unmet("the nodes report different corosync ring IDs")
     confirmed_down = expected.are_confirmed_down(cluster, names=offline)
     if not confirmed_down.met:

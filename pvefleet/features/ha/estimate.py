@@ -53,7 +53,8 @@ def estimate_placement(
     load = NodeLoads(
         online, node_sizes, {sid: guest_size(guest) for sid, guest in guests.items()} if node_sizes else None
     )
-    if _counts_non_ha_guests(cluster, view):
+    master = view.manager.master_node if view.manager else None
+    if release_of(cluster, master or "") >= CRM_COUNTS_ALL_GUESTS_SINCE:
         for sid, guest in guests.items():
             if guest.state is GuestState.RUNNING and sid not in view.services:
                 load.place(sid, guest.node)
@@ -85,11 +86,6 @@ def _number(text: str | None) -> float:
         return float(text or 0)
     except ValueError:
         return 0.0
-
-
-def _counts_non_ha_guests(cluster: Cluster, view: HaModel) -> bool:
-    manager = view.manager.master_node if view.manager else None
-    return release_of(cluster, manager or "") >= CRM_COUNTS_ALL_GUESTS_SINCE
 
 
 def check_target_fit(cluster: Cluster, guest: Guest, outcome: PredictedOutcome) -> Fit:

@@ -43,17 +43,10 @@ def around_arm_step(arm: Step, sids: Sequence[str], *, through: str) -> tuple[St
         return (arm,)
     ignore = _state_step(sids, IGNORED, f"set {listed(sids)} to ignored again", through)
     title = f"keep HA from starting {listed(sids)}"
-    return _state_step(sids, STOPPED, title, through, OnResume.TRUST_JOURNAL, Revert.in_lane(ignore)), arm, ignore
+    return _state_step(sids, STOPPED, title, through, Revert.in_lane(ignore)), arm, ignore
 
 
-def _state_step(
-    sids: Sequence[str],
-    state: str,
-    title: str,
-    through: str,
-    on_resume: OnResume = OnResume.REQUIRE,
-    revert: Revert | None = None,
-) -> ActionStep:
+def _state_step(sids: Sequence[str], state: str, title: str, through: str, revert: Revert | None = None) -> ActionStep:
     return ActionStep(
         id=f"keep-stopped/{state}",
         title=title,
@@ -63,7 +56,8 @@ def _state_step(
         consequences=requested_states((sid, state) for sid in sids),
         done=(partial(_have_state, sids=sids, state=state),),
         timeout=_TIMEOUT,
-        on_resume=on_resume,
+        # The step that reverts a temporary state also removes its evidence.
+        on_resume=OnResume.TRUST_JOURNAL if revert else OnResume.REQUIRE,
         revert=revert,
     )
 

@@ -178,9 +178,10 @@ def _verification(premise: Premise, *, running: bool) -> tuple[Step, ...]:
 
 def _relaxed_rule_changes(cluster: Cluster, resource: StuckResource) -> tuple[RuleChange, ...]:
     relaxation = smallest_relaxation(cluster, resource)
-    for rule in relaxation.changes if relaxation else ():
+    changes = relaxation.changes if relaxation else ()
+    for rule in changes:
         require_support(cluster.ha, rule.name, group=rule.before.is_group)
-    return relaxation.changes if relaxation else ()
+    return changes
 
 
 def _relax_rule_steps(premise: Premise) -> tuple[Step, ...]:

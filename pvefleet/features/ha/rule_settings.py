@@ -73,18 +73,15 @@ def configured_settings(
 def _rule_settings(rule: HaRule, comment: str) -> RuleSettings:
     is_default = rule.type == RuleKind.NODE_AFFINITY and rule.affinity == POSITIVE
     affinity = None if is_default else rule.affinity
-    options = dict(rule.extra) | {
-        "strict": rule.strict,
-        "disable": rule.disabled,
-        "affinity": affinity,
-        "comment": comment,
-    }
-    return RuleSettings(rule.type, tuple(sorted(set(rule.resources))), _nodes(rule.nodes)).with_options(options)
+    settings = RuleSettings(rule.type, tuple(sorted(set(rule.resources))), _nodes(rule.nodes), rule.extra)
+    return settings.with_options(
+        {"strict": rule.strict, "disable": rule.disabled, "affinity": affinity, "comment": comment}
+    )
 
 
 def _group_settings(group: HaGroup, comment: str) -> RuleSettings:
-    options = dict(group.extra) | {"restricted": group.restricted, "nofailback": group.nofailback, "comment": comment}
-    return RuleSettings(RuleKind.GROUP, (), _nodes(group.nodes)).with_options(options)
+    settings = RuleSettings(RuleKind.GROUP, (), _nodes(group.nodes), group.extra)
+    return settings.with_options({"restricted": group.restricted, "nofailback": group.nofailback, "comment": comment})
 
 
 def _nodes(nodes: tuple[tuple[str, int | None], ...]) -> tuple[tuple[str, int], ...]:
