@@ -114,7 +114,7 @@ def _quorum_samples(cluster: Cluster, members: Membership) -> Iterator[_Sample]:
 
 def _node_samples(cluster: Cluster, members: Membership) -> Iterator[_Sample]:
     responded = {node.name: node.responded for node in cluster.nodes}
-    for row in node_rows(cluster, members):
+    for row in node_rows(cluster):
         is_member = row.nodeid in members.main.members if members.main and row.nodeid is not None else None
         yield _sample("node_reachable", responded.get(row.name), node=row.name)
         yield _sample("node_member", is_member, node=row.name)

@@ -67,7 +67,7 @@ from pvefleet.features.status.stale_locks import stale_lock_findings
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.guests.ownership import guest_list_of, guests_on, reported_guests
-from pvefleet.model.membership import Membership, Peer, in_no_cluster
+from pvefleet.model.membership import Membership, in_no_cluster
 from pvefleet.model.network.isolation import isolated_observers
 from pvefleet.model.network.links import link_rows
 from pvefleet.model.node import ClusterNode
@@ -230,7 +230,7 @@ def status_report(
         quorum=quorum_row(cluster, members),
         qdevice=qdevice_row(cluster, members),
         overrides=overrides(findings),
-        nodes=node_rows(cluster, members),
+        nodes=node_rows(cluster),
         links=link_rows(cluster, members),
         guests=guest_rows(cluster),
         ha=ha_summary(cluster) if cluster.was_polled(lambda node: node.ha_files) else None,
@@ -255,19 +255,19 @@ def links_report(cluster: Cluster) -> LinksReport:
     return LinksReport(**common_fields(cluster, findings), node_names=names, links=report.links)
 
 
-def node_rows(cluster: Cluster, members: Membership) -> tuple[NodeRow, ...]:
+def node_rows(cluster: Cluster) -> tuple[NodeRow, ...]:
     """Return one row per node of hosts.toml, then one per member that hosts.toml does not list."""
-    rows = [_row(cluster, node, members) for node in cluster.nodes]
-    known = {node.name for node in cluster.nodes}
-    rows += [_unlisted(cluster, peer, members) for peer in members.peers if peer.name not in known]
+    rows = [_row(cluster, node) for node in cluster.nodes]
+    rows += [_unlisted(cluster, peer.name) for peer in cluster.membership.peers if not cluster.find_node(peer.name)]
     return tuple(sorted(rows, key=lambda row: row.nodeid or 0)) if cluster.here else tuple(rows)
 
 
-def _row(cluster: Cluster, node: ClusterNode, members: Membership) -> NodeRow:
+def _row(cluster: Cluster, node: ClusterNode) -> NodeRow:
+    members = cluster.membership
     peer = members.by_name(node.name)
     quorum = node.quorum.or_none
     machine = node.machine.or_none
-    vms, vms_running, containers, containers_running = _guest_counts(cluster, node.pve_name, node)
+    vms, vms_running, containers, containers_running = _guest_counts(cluster, node)
     return NodeRow(
         name=node.name,
         nodeid=peer.nodeid if peer else (quorum.nodeid if quorum else None),
@@ -275,7 +275,7 @@ def _row(cluster: Cluster, node: ClusterNode, members: Membership) -> NodeRow:
         votes=peer.votes if peer else None,
         quorate=quorum.quorate if quorum else None,
         member_of=tuple(members.name_of(member.nodeid) for member in quorum.members) if quorum else (),
-        addresses=_addresses(peer),
+        addresses=tuple(LinkAddress(number, address) for number, address in peer.addresses) if peer else (),
         version=node.version.value.version if node.version.or_none else None,
         uptime_seconds=machine.uptime if machine else None,
         config_version=running_config_version(node),
@@ -290,39 +290,14 @@ def _row(cluster: Cluster, node: ClusterNode, members: Membership) -> NodeRow:
     )
 
 
-def _unlisted(cluster: Cluster, peer: Peer, members: Membership) -> NodeRow:
-    vms, _, containers, _ = _guest_counts(cluster, peer.name, None)
-    views = [viewer for part in members.partitions if peer.nodeid in part.members for viewer in part.viewers]
-    where = "not queried from this node" if cluster.here else "not listed in hosts.toml"
-    if views:
-        where += f"; in the corosync membership of {', '.join(views)}"
-    elif members.partitions:
-        viewers = [viewer for part in members.partitions for viewer in part.viewers]
-        where += f"; not in the corosync membership of {', '.join(viewers)}"
-    return NodeRow(
-        name=peer.name,
-        nodeid=peer.nodeid,
-        state=NodeState.NOT_SEEN,
-        votes=peer.votes,
-        quorate=None,
-        member_of=(),
-        addresses=_addresses(peer),
-        version=None,
-        uptime_seconds=None,
-        config_version=None,
-        clock_offset_seconds=None,
-        writable=None,
-        via="",
-        vms=vms,
-        vms_running=None,
-        containers=containers,
-        containers_running=None,
-        note=where,
-    )
-
-
-def _addresses(peer: Peer | None) -> tuple[LinkAddress, ...]:
-    return tuple(LinkAddress(number, address) for number, address in peer.addresses) if peer else ()
+def _unlisted(cluster: Cluster, name: str) -> NodeRow:
+    members = cluster.membership
+    note = "not queried from this node" if cluster.here else "not listed in hosts.toml"
+    if witnesses := members.seen_by(name):
+        note += f"; in the corosync membership of {', '.join(witnesses)}"
+    elif viewers := [viewer for part in members.partitions for viewer in part.viewers]:
+        note += f"; not in the corosync membership of {', '.join(viewers)}"
+    return replace(_row(cluster, cluster.node(name)), state=NodeState.NOT_SEEN, note=note)
 
 
 def _state(cluster: Cluster, node: ClusterNode, members: Membership) -> NodeState:
@@ -334,15 +309,11 @@ def _state(cluster: Cluster, node: ClusterNode, members: Membership) -> NodeStat
     if node.quorum.kind is ProblemKind.NOT_READ or is_unread_due_to_load(node, node.quorum):
         return NodeState.NOT_SEEN
     if is_quorum_tool_slow(cluster, node):
-        return (
-            NodeState.ONLINE
-            if members.main and members.main.viewers[0] in members.seen_by(node.name)
-            else NodeState.NOT_SEEN
-        )
+        is_member = members.main and members.main.viewers[0] in members.seen_by(node.name)
+        return NodeState.ONLINE if is_member else NodeState.NOT_SEEN
     if not node.quorum.is_read:
         return NodeState.NOT_CLUSTERED if in_no_cluster(node) else NodeState.NO_COROSYNC
-    main = members.main
-    return NodeState.ONLINE if main and node.name in main.viewers else NodeState.APART
+    return NodeState.ONLINE if members.main and node.name in members.main.viewers else NodeState.APART
 
 
 def _note(node: ClusterNode) -> str:
@@ -359,28 +330,25 @@ def _note(node: ClusterNode) -> str:
     return ""
 
 
-def _guest_counts(
-    cluster: Cluster, pve_name: str, node: ClusterNode | None
-) -> tuple[int | None, int | None, int | None, int | None]:
+def _guest_counts(cluster: Cluster, node: ClusterNode) -> tuple[int | None, int | None, int | None, int | None]:
     """Return the numbers of VMs, running VMs, containers and running containers on a node.
 
     The node's own lists are used, or else any copy of the guest list. If the node's /etc/pve does not respond, its
     processes still show which guests are running.
     """
-    here = node.local_guests.or_none if node else None
 
     def count_running(vmids: Iterable[int]) -> int:
-        states = (displayed_state(cluster, node.name if node else "", vmid, GuestState.RUNNING) for vmid in vmids)
+        states = (displayed_state(cluster, node.name, vmid, GuestState.RUNNING) for vmid in vmids)
         return sum(state is GuestState.RUNNING for state, _ in states)
 
-    if here is not None:
+    if (here := node.local_guests.or_none) is not None:
         running_vms = count_running(guest.vmid for guest in here.vms if guest.status == "running")
         running_ct = Counter(guest.status for guest in here.containers)["running"]
         return len(here.vms), running_vms, len(here.containers), running_ct
-    processes = node.guest_processes.or_none if node else None
-    guests = guest_list_of(cluster, node.name) if node and node.known_guests.is_read else reported_guests(cluster)
+    processes = node.guest_processes.or_none
+    guests = guest_list_of(cluster, node.name) if node.known_guests.is_read else reported_guests(cluster)
     if guests.is_read:
-        own_guests = guests_on(guests.value, cluster.names.in_inventory(pve_name))
+        own_guests = guests_on(guests.value, cluster.names.in_inventory(node.pve_name))
         kinds = Counter(own_guests.values())
         running = [(vmid, kind) for vmid, kind in own_guests.items() if processes and vmid in processes.running]
         vms = count_running(vmid for vmid, kind in running if kind == "qemu") if processes else None
