@@ -158,15 +158,18 @@ def status_findings(
     add(owed_guest_findings, crashed_guest_findings, suspended_failback_findings)
     add(leftover_test_findings, kernel_findings, agent_findings, last_seen_findings)
     found = list(with_start_first(cluster, with_recovery_from_copy(cluster, found)))
-    return _merge_into_failed_runs(_merge_consequences(with_start_as_fix(found)), stopped_runs_by_guest(cluster))
+    return _merge_consequences(with_start_as_fix(found), stopped_runs_by_guest(cluster))
 
 
 _CAUSES: Mapping[str, frozenset[str]] = {
     HA_FAILOVER_IN_PROGRESS: frozenset({NODE_DOWN}),
     WATCHDOG_WITHOUT_QUORUM: frozenset({COROSYNC_NOT_RUNNING, COROSYNC_UNRESPONSIVE}),
     ONBOOT_START_FAILED: frozenset({STALE_GUEST_LOCK, SNAPSHOT_INCOMPLETE, ONLY_REPLICAS_REMAIN, IMPORT_PENDING}),
+    # What a failed step has left on a guest belongs to its run, whose lease blocks any other fix.
+    STALE_GUEST_LOCK: frozenset({RUN_UNFINISHED}),
+    SNAPSHOT_INCOMPLETE: frozenset({RUN_UNFINISHED}),
 }
-"""For a finding about a node or guest, the faults of the same node or guest that cause it."""
+"""For a finding about a node or guest, the faults of the same node or guest, or of its run, that cause it."""
 
 
 def _owner(finding: Finding) -> str:
@@ -174,15 +177,16 @@ def _owner(finding: Finding) -> str:
     return finding.subject.partition("/")[0]
 
 
-def _merge_consequences(findings: Sequence[Finding]) -> list[Finding]:
-    """Return *findings* with each consequence merged into the evidence of its cause."""
+def _merge_consequences(findings: Sequence[Finding], runs: Mapping[str, str]) -> list[Finding]:
+    """Merge each consequence into the evidence of its cause. *runs* has the stopped run of each guest, by VMID."""
     parts: dict[Finding, list[str]] = {}
     independent = []
-    by_owner: dict[str, list[Finding]] = {}
+    by_owner: dict[str | None, list[Finding]] = {}
     for finding in findings:
         by_owner.setdefault(_owner(finding), []).append(finding)
     for finding in findings:
-        candidates = by_owner[_owner(finding)] if finding.code in _CAUSES else ()
+        owners = (_owner(finding), runs.get(_owner(finding))) if finding.code in _CAUSES else ()
+        candidates = (other for owner in owners for other in by_owner.get(owner, ()))
         cause = next((other for other in candidates if other.code in _CAUSES[finding.code]), None)
         if cause is None:
             independent.append(finding)
@@ -192,23 +196,6 @@ def _merge_consequences(findings: Sequence[Finding]) -> list[Finding]:
         replace(finding, evidence=(*finding.evidence, *parts[finding])) if finding in parts else finding
         for finding in independent
     ]
-
-
-def _merge_into_failed_runs(findings: Sequence[Finding], runs: Mapping[str, str]) -> list[Finding]:
-    """Move what a failed step has left on a guest into the evidence of its run, whose lease blocks any other fix."""
-    unfinished = {finding.subject for finding in findings if finding.code == RUN_UNFINISHED}
-    left = {
-        finding: runs[_owner(finding)]
-        for finding in findings
-        if finding.code in (STALE_GUEST_LOCK, SNAPSHOT_INCOMPLETE) and runs.get(_owner(finding)) in unfinished
-    }
-
-    def with_leftovers(run: Finding) -> Finding:
-        messages = (finding.message for finding, run_id in left.items() if run_id == run.subject)
-        return replace(run, evidence=(*run.evidence, *messages))
-
-    kept = (finding for finding in findings if finding not in left)
-    return [with_leftovers(finding) if finding.code == RUN_UNFINISHED else finding for finding in kept]
 
 
 def status_report(
