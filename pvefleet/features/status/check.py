@@ -41,11 +41,10 @@ from pvefleet.features.status import alert_checks, host_health_checks, power_los
 from pvefleet.features.status.backup_checks import backup_checks
 from pvefleet.features.status.check_report import CheckReport, Waived, Waiver
 from pvefleet.features.status.check_sources import select_findings, source_findings
-from pvefleet.features.status.design_checks import architecture_findings
+from pvefleet.features.status.design_checks import topology_findings
 from pvefleet.features.status.guest_objectives import IsWaived
 from pvefleet.features.status.health_check import HealthCheck
 from pvefleet.features.status.host_checks import health_findings
-from pvefleet.features.status.link_checks import shared_bridge_findings, with_link_interfaces
 from pvefleet.features.status.other_sites import other_site_findings
 from pvefleet.features.status.reports import status_findings
 from pvefleet.features.status.sections import STATUS_SECTIONS
@@ -53,7 +52,6 @@ from pvefleet.features.status.stale_locks import stale_lock_findings
 from pvefleet.model.ceph import faults as ceph_faults
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.nodes.health import unread_health_findings
 from pvefleet.model.nodes.overload import adjust_for_overload
 from pvefleet.model.nodes.releases import release_findings
 from pvefleet.model.unread_sources import source_timeout_findings
@@ -91,8 +89,8 @@ def all_checks(
             area="DAT",
         ),
         HealthCheck(lambda cluster: other_site_findings(cluster) if cluster.standbys else ()),
-        HealthCheck(_topology_findings, optional=(PREFLIGHT, GUEST_CONFIGS)),
-        HealthCheck(_host_findings, optional=(HEALTH, HA)),
+        HealthCheck(topology_findings, optional=(PREFLIGHT, GUEST_CONFIGS)),
+        HealthCheck(health_findings, optional=(HEALTH, HA)),
         HealthCheck(certificate_findings, optional=(CERTIFICATES,)),
     )
 
@@ -161,18 +159,6 @@ def _transfer_network_findings(cluster: Cluster) -> Iterator[Finding]:
     for node in cluster.responding_nodes:
         if node.name not in cluster.outside_hosts:
             yield from transfer_network_findings(cluster, node.name, node.name)
-
-
-def _topology_findings(cluster: Cluster) -> Iterator[Finding]:
-    members = cluster.membership
-    yield from with_link_interfaces(cluster, members, tuple(architecture_findings(cluster, members)))
-    yield from shared_bridge_findings(cluster, members)
-
-
-def _host_findings(cluster: Cluster) -> Iterator[Finding]:
-    yield from health_findings(cluster, cluster.membership)
-    for node in cluster.responding_nodes:
-        yield from unread_health_findings(node)
 
 
 def _guest_findings(cluster: Cluster) -> Iterator[Finding]:

@@ -1,12 +1,19 @@
-"""Best-practice checks of the cluster's design: votes, QDevice, links, size and timers."""
+"""Best-practice checks of the cluster's design: votes, QDevice, links, size and timers.
+
+Only the interface that has a link's address is considered. What lies behind it, such as a VLAN on the same NIC or a
+shared switch, cannot be known and is not reported.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.architecture import (
     EVEN_VOTES,
+    NO_DEDICATED_COROSYNC_NETWORK,
     QDEVICE_VOTES_MISMATCH,
     SINGLE_LINK,
     TIMEOUTS_NEAR_HA_LIMIT,
@@ -16,10 +23,18 @@ from pvefleet.core.findings.architecture import (
 from pvefleet.core.formatting import count
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import Membership
+from pvefleet.model.network.addresses import find_own_address, parse_address
+from pvefleet.model.node import ClusterNode
 
 _MANY_NODES = 32
 _RECOVERY_LIMIT_MS = 30_000
 """The limit for token plus consensus. An armed node resets 60 s after losing quorum, and HA needs time as well."""
+
+
+def topology_findings(cluster: Cluster) -> Iterator[Finding]:
+    """Yield the :func:`architecture_findings`, and what the interfaces of the links show if PREFLIGHT was read."""
+    yield from _with_link_interfaces(cluster, architecture_findings(cluster, cluster.membership))
+    yield from shared_bridge_findings(cluster)
 
 
 def architecture_findings(cluster: Cluster, membership: Membership) -> Iterator[Finding]:
@@ -43,9 +58,8 @@ def architecture_findings(cluster: Cluster, membership: Membership) -> Iterator[
                 f"the QDevice has {count(qdevice.votes, 'vote')} with algorithm {qdevice.algorithm or 'unknown'}, "
                 f"which is not a valid setup for {nodes} nodes",
             )
-    used = {link for peer in membership.peers for link, _ in peer.addresses}
-    free = next(link for link in range(len(used) + 1) if link not in used)
-    yield from single_link_findings(subject, {peer.name: len(peer.addresses) for peer in membership.peers}, free=free)
+    addresses = {peer.name: len(peer.addresses) for peer in membership.peers}
+    yield from single_link_findings(subject, addresses, free=_next_link_number(membership))
     if nodes > _MANY_NODES:
         yield UNUSUALLY_MANY_NODES.finding(subject, f"the cluster has {nodes} nodes, which is unusually many")
     yield from _timers(cluster, subject)
@@ -72,3 +86,69 @@ def _timers(cluster: Cluster, subject: str) -> Iterator[Finding]:
             )
             yield TIMEOUTS_NEAR_HA_LIMIT.finding(subject, message, [f"values in effect on {name}"])
             return
+
+
+def _with_link_interfaces(cluster: Cluster, findings: Iterable[Finding]) -> Iterator[Finding]:
+    """Yield *findings* with the interfaces added to SINGLE_LINK. Also report it if all links share an interface."""
+    members = cluster.membership
+    interfaces = {node.name: _link_interfaces(node, members) for node in cluster.responding_nodes}
+    only_interface = {
+        name: links[0] for name, links in interfaces.items() if links and links[0] and len(set(links)) == 1
+    }
+    used = _guests_per_bridge(cluster) if only_interface else Counter()
+    evidence = [
+        f"{name}: on interface {interface}{_shared_with(used[name, interface])}"
+        for name, interface in only_interface.items()
+    ]
+    reported = False
+    for finding in findings:
+        reported = reported or finding.code == SINGLE_LINK
+        yield replace(finding, evidence=(*finding.evidence, *evidence)) if finding.code == SINGLE_LINK else finding
+    if not reported and any(len(interfaces[name]) > 1 for name in only_interface):
+        message = f"all corosync links use the same network interface on {', '.join(only_interface)}"
+        yield SINGLE_LINK.finding(cluster.subject, message, evidence, link=_next_link_number(members))
+
+
+def shared_bridge_findings(cluster: Cluster) -> Iterator[Finding]:
+    """Yield a finding if corosync has several links and shares each of them with guests."""
+    members = cluster.membership
+    interfaces = {node.name: _link_interfaces(node, members) for node in cluster.responding_nodes}
+    used = _guests_per_bridge(cluster)
+    crowded = {
+        name: links
+        for name, links in interfaces.items()
+        if len(set(links)) > 1 and all(interface and used[name, interface] for interface in links)
+    }
+    if crowded:
+        message = f"all corosync links use bridges that also carry guest traffic on {', '.join(crowded)}"
+        evidence = [
+            f"{name}: {interface}{_shared_with(used[name, interface])}"
+            for name, links in crowded.items()
+            for interface in links
+        ]
+        yield NO_DEDICATED_COROSYNC_NETWORK.finding(cluster.subject, message, evidence, link=_next_link_number(members))
+
+
+def _next_link_number(members: Membership) -> int:
+    """Return the lowest unused link number."""
+    links = {link for peer in members.peers for link, _ in peer.addresses}
+    return next(link for link in range(len(links) + 1) if link not in links)
+
+
+def _link_interfaces(node: ClusterNode, members: Membership) -> list[str]:
+    """Return the interface of each of the node's links; empty for a link whose interface is unknown."""
+    interfaces = node.link_interfaces.or_else(())
+    by_address = {
+        parse_address(address.address): interface.name for interface in interfaces for address in interface.addresses
+    }
+    peer = members.by_name(node.name)
+    return [by_address.get(find_own_address(node, address), "") for _, address in peer.addresses] if peer else []
+
+
+def _guests_per_bridge(cluster: Cluster) -> Counter[tuple[str, str]]:
+    """Return the number of guests that are attached to each bridge of each node."""
+    return Counter((guest.node, bridge) for guest in cluster.guests for bridge in guest.bridges)
+
+
+def _shared_with(guests: int) -> str:
+    return f", shared with {count(guests, 'guest')}" if guests else ""

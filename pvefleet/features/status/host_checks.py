@@ -19,11 +19,11 @@ from pvefleet.core.formatting import count
 from pvefleet.core.versions import node_with_oldest_version
 from pvefleet.features.diagnosis.host_health.services import OPTIONAL_WITHOUT_HA, is_ha_unused
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.membership import Membership, in_no_cluster
+from pvefleet.model.membership import in_no_cluster
 from pvefleet.model.network.addresses import parse_address
 from pvefleet.model.network.links import count_link_flaps
 from pvefleet.model.node import ClusterNode
-from pvefleet.model.nodes.health import invalid_conf_files
+from pvefleet.model.nodes.health import invalid_conf_files, unread_health_findings
 from pvefleet.model.nodes.ssh_trust import host_key_findings
 from pvefleet.model.quorum.authkeys import authkey_findings
 from pvefleet.model.services import ServiceState
@@ -34,11 +34,10 @@ _SMALL_MTU = 469
 _INSIDE_PVE = (".ssh/", "/root/.ssh/", "%h/.ssh/")
 
 
-def health_findings(cluster: Cluster, membership: Membership) -> Iterator[Finding]:
+def health_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield the health problems of each node, and the differences between the nodes."""
-    yield from _differences(cluster, membership)
-    off = _stopped_ha_units(cluster)
-    if off:
+    yield from _differences(cluster)
+    if off := _stopped_ha_units(cluster):
         evidence = [f"{unit} is inactive on {name}" for name, units in off.items() for unit in sorted(units)]
         message = "the HA services are stopped, and no HA resources are configured"
         yield HA_SERVICES_STOPPED.finding(cluster.subject, message, evidence, nodes=",".join(off))
@@ -47,14 +46,16 @@ def health_findings(cluster: Cluster, membership: Membership) -> Iterator[Findin
             continue
         yield from _configuration(node)
         yield from _own_name(node)
-        yield from _links(cluster, node, membership)
+        yield from _links(cluster, node)
         yield from _logins(node)
         yield from host_key_findings(node)
         if node.is_member_synchronized.or_none is False:
             yield NTP_NOT_SYNCHRONIZED.finding(node.name, f"the clock on {node.name} is not synchronized by NTP")
+    for node in cluster.responding_nodes:
+        yield from unread_health_findings(node)
 
 
-def _differences(cluster: Cluster, membership: Membership) -> Iterator[Finding]:
+def _differences(cluster: Cluster) -> Iterator[Finding]:
     by_node = cluster.corosync_versions
     if len(set(by_node.values())) > 1:
         evidence = [f"{name} {version}" for name, version in by_node.items()]
@@ -63,16 +64,16 @@ def _differences(cluster: Cluster, membership: Membership) -> Iterator[Finding]:
             cluster.subject, message, evidence, node=node_with_oldest_version(by_node)
         )
     yield from authkey_findings(cluster.subject, cluster.authkeys)
-    yield from _name_resolution_findings(cluster, membership)
+    yield from _name_resolution_findings(cluster)
 
 
-def _name_resolution_findings(cluster: Cluster, membership: Membership) -> Iterator[Finding]:
+def _name_resolution_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node name that resolves to different addresses.
 
     The installer puts only the node's own name into /etc/hosts, and nodes connect to each other by address. Another
     node's name therefore has to resolve only if corosync.conf uses it as a link address.
     """
-    link_addresses = {address for peer in membership.peers for _, address in peer.addresses}
+    link_addresses = {address for peer in cluster.membership.peers for _, address in peer.addresses}
     seen: dict[str, dict[frozenset[str], list[str]]] = {}
     for node in cluster.responding_nodes:
         for resolved in node.member_lookups.or_else(()):
@@ -133,11 +134,11 @@ def _stopped_ha_units(cluster: Cluster) -> Mapping[str, Collection[str]]:
     return {name: units for name, units in stopped.items() if units}
 
 
-def _links(cluster: Cluster, node: ClusterNode, membership: Membership) -> Iterator[Finding]:
+def _links(cluster: Cluster, node: ClusterNode) -> Iterator[Finding]:
     trouble = node.link_trouble.or_none
     if trouble is not None:
-        for (peer, link), times in sorted(count_link_flaps(cluster, node, trouble, membership).items()):
-            name = membership.name_of(peer)
+        for (peer, link), times in sorted(count_link_flaps(cluster, node, trouble, cluster.membership).items()):
+            name = cluster.membership.name_of(peer)
             often = "once" if times == 1 else f"{times} times"
             message = f"corosync link {link} from {node.name} to {name} went down {often} in the last hour"
             yield LINK_FLAPPED.finding(f"{node.name}-{name}/link{link}", message, nodes=f"{node.name},{name}")
@@ -147,7 +148,7 @@ def _links(cluster: Cluster, node: ClusterNode, membership: Membership) -> Itera
     for stats in node.knet_links.or_else(()):
         if not stats.connected or (node.quorum.or_none and stats.nodeid == node.quorum.value.nodeid):
             continue
-        name = membership.name_of(stats.nodeid)
+        name = cluster.membership.name_of(stats.nodeid)
         subject = f"{node.name}-{name}/link{stats.link}"
         path = f"corosync link {stats.link} from {node.name} to {name}"
         if stats.latency_ave > _SLOW_US:

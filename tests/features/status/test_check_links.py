@@ -8,8 +8,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.section import Section
 from pvefleet.features.status.check import check_report
-from pvefleet.features.status.link_checks import shared_bridge_findings
-from pvefleet.model.membership import membership
+from pvefleet.features.status.design_checks import shared_bridge_findings
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.world import World
 from tests.support.interfaces import set_link_interfaces
@@ -70,7 +69,7 @@ def test_a_node_whose_corosync_links_all_use_guest_bridges_is_reported() -> None
     set_link_interfaces(world, "vmbr0", "vmbr1")
     facts = world.facts(GUESTS, GUEST_CONFIGS, PREFLIGHT)
 
-    (finding,) = shared_bridge_findings(facts, membership(facts))
+    (finding,) = shared_bridge_findings(facts)
 
     assert finding.message == "all corosync links use bridges that also carry guest traffic on pve01"
     assert finding.evidence == ("pve01: vmbr0, shared with 1 guest", "pve01: vmbr1, shared with 1 guest")
