@@ -11,8 +11,15 @@ from pvefleet.cli.views.page import page
 from pvefleet.cli.views.rows import Cell
 from pvefleet.core.report import LinkRow, LinkState
 from pvefleet.features.status.report import GuestRow, StatusReport
-from pvefleet.features.status.usage_view import USAGE_COLUMNS, storage_cells, usage_cells
-from pvefleet.features.status.view import ONLY_IN_CHECK, node_table, status_lines
+from pvefleet.features.status.view import (
+    ONLY_IN_CHECK,
+    USAGE_COLUMNS,
+    node_notes,
+    node_table,
+    status_lines,
+    storage_cells,
+    usage_cells,
+)
 from pvefleet.model.guests.guest import GuestState
 
 Point = tuple[int, int]
@@ -45,7 +52,6 @@ def status_page(report: StatusReport) -> str:
     places = _places(names) if len(names) <= _MAX_DRAWN_NODES else {}
     columns, rows = node_table(report.nodes, detailed=True, qdevice=report.qdevice)
     headings = [column.name for column in columns]
-    evidence = {line for finding in report.findings for line in finding.evidence}
     return page(
         "status.html",
         report=report,
@@ -59,11 +65,7 @@ def status_page(report: StatusReport) -> str:
         dashes=_DASHES,
         node_headings=headings,
         node_rows=rows,
-        node_notes=[
-            f"{node.name}: {node.note.removeprefix(f'{node.name}: ')}"
-            for node in report.nodes
-            if node.note and node.note not in evidence
-        ],
+        node_notes=node_notes(report),
         usage_headings=[column.name for column in USAGE_COLUMNS],
         usage_rows=[usage_cells(row) for row in report.usage],
         storage_rows=storage_cells(report.usage),

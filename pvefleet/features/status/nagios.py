@@ -9,7 +9,7 @@ from enum import IntEnum
 from pvefleet.core.errors import PvefleetError
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.catalogue import kind_by_code
-from pvefleet.core.formatting import count
+from pvefleet.core.formatting import count, one_line
 from pvefleet.core.program import PROGRAM
 from pvefleet.features.status.check_report import CheckReport
 
@@ -99,4 +99,4 @@ def _fit(text: str, length: int) -> str:
 
 def _plain(text: str) -> str:
     """Return *text* on one line and without ``|``, which starts the performance data on any line."""
-    return "".join(char if char.isprintable() else " " for char in text.replace("|", "/"))
+    return one_line(text.replace("|", "/"))

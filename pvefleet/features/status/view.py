@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from rich.console import Console
@@ -21,13 +21,13 @@ from pvefleet.cli.views.links import print_link_list, print_link_matrix
 from pvefleet.cli.views.rows import Cell, Column, print_rows
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import ExitCode
-from pvefleet.core.formatting import span
-from pvefleet.core.report import ClusterReport, LinkState, QdeviceRow
+from pvefleet.core.formatting import compact_size, span
+from pvefleet.core.report import LinkState, QdeviceRow
 from pvefleet.core.task_call import TaskCall
+from pvefleet.features.diagnosis.host_health.disk_space import FULL_SHARE
 from pvefleet.features.ha.view import ha_summary_text
 from pvefleet.features.replication.view import summary_line
-from pvefleet.features.status.report import LinksReport, NodeRow, NodesReport, NodeState, StatusReport
-from pvefleet.features.status.usage_view import STORAGE_COLUMNS, USAGE_COLUMNS, storage_cells, usage_cells
+from pvefleet.features.status.report import LinksReport, NodeRow, NodesReport, NodeState, StatusReport, UsageRow
 
 ONLY_IN_CHECK = (
     "Only in cluster.check: SMART, kernel, network, firewall, Ceph, backups, snapshots, guest configs, "
@@ -56,6 +56,14 @@ _UNKNOWN: Cell = ("?", "unseen")
 _NOTHING: Cell = ("-", "unseen")
 _MEMBER_COLUMNS = frozenset({"QUORUM", "ADDRESSES", "VOTES", "ID", "CONFIG"})
 _CONFIGURED_COLUMNS = frozenset({"NODE", "VMS", "CTS", "ADDRESSES", "VOTES", "ID"})
+USAGE_COLUMNS = (
+    Column("NODE"),
+    Column("CPU"),
+    Column("MEMORY"),
+    Column("ROOT DISK", shrink_order=1, hide_if_cut=True),
+    Column("FULLEST STORAGE"),
+)
+_STORAGE_COLUMNS = (Column("NODE"), Column("STORAGE"), Column("USED"))
 
 
 def print_status(report: StatusReport, console: Console) -> None:
@@ -65,7 +73,7 @@ def print_status(report: StatusReport, console: Console) -> None:
     if report.is_config_only:
         _print_configured_nodes(report, console)
         return
-    print_node_table(report.nodes, console, already_shown=_evidence(report), qdevice=report.qdevice)
+    _print_node_table(report, console, detailed=shows_all_columns(console), qdevice=report.qdevice)
     has_offline_node = any(node.state is NodeState.OFFLINE for node in report.nodes)
     has_suspects = any(finding.suspects for finding in report.findings)
     if report.usage and (shows_all_columns(console) or not (has_offline_node or has_suspects)):
@@ -73,7 +81,7 @@ def print_status(report: StatusReport, console: Console) -> None:
         print_rows(USAGE_COLUMNS, [usage_cells(row) for row in report.usage], console)
         if shows_all_columns(console) and (storages := storage_cells(report.usage)):
             console.print()
-            print_rows(STORAGE_COLUMNS, storages, console)
+            print_rows(_STORAGE_COLUMNS, storages, console)
     if report.links and (shows_all_columns(console) or not _links_are_healthy(report)):
         console.print()
         print_link_matrix(report.links, [node.name for node in report.nodes], console)
@@ -90,7 +98,7 @@ def print_nodes(report: NodesReport, console: Console) -> None:
     if report.is_config_only:
         _print_configured_nodes(report, console)
         return
-    print_node_table(report.nodes, console, already_shown=_evidence(report), detailed=True)
+    _print_node_table(report, console, detailed=True)
     console.print()
     print_report_findings(report, console)
 
@@ -142,23 +150,20 @@ def status_lines(report: StatusReport) -> list[Line]:
     return lines
 
 
-def print_node_table(
-    nodes: Sequence[NodeRow],
-    console: Console,
-    *,
-    already_shown: Collection[str] = (),
-    detailed: bool = False,
-    qdevice: QdeviceRow | None = None,
+def _print_node_table(
+    report: StatusReport | NodesReport, console: Console, *, detailed: bool, qdevice: QdeviceRow | None = None
 ) -> None:
-    """Print one line per node and one for the QDevice. Narrow terminals drop the less important columns first.
+    """Print one line per node and one for the QDevice. Narrow terminals drop the less important columns first."""
+    print_rows(*node_table(report.nodes, detailed=detailed, qdevice=qdevice), console)
+    for note in node_notes(report):
+        console.print(Text(note, "unseen"))
 
-    Notes in *already_shown* are omitted, because the findings already show them.
-    """
-    print_rows(*node_table(nodes, detailed=detailed or shows_all_columns(console), qdevice=qdevice), console)
-    for node in nodes:
-        if node.note and node.note not in already_shown:
-            note = node.note if node.note.startswith(f"{node.name}: ") else f"{node.name}: {node.note}"
-            console.print(Text(note, "unseen"))
+
+def node_notes(report: StatusReport | NodesReport) -> list[str]:
+    """Return the note of each node, preceded by the node's name. A note that a finding already shows is omitted."""
+    evidence = {line for finding in report.findings for line in finding.evidence}
+    noted = (node for node in report.nodes if node.note and node.note not in evidence)
+    return [f"{node.name}: {node.note.removeprefix(f'{node.name}: ')}" for node in noted]
 
 
 def node_table(
@@ -183,6 +188,34 @@ def node_table(
     return [column for column, _ in columns], rows
 
 
+def usage_cells(row: UsageRow) -> list[Cell]:
+    """Return a node's cells for :data:`USAGE_COLUMNS`."""
+    fullest = max(row.storages, key=lambda storage: storage.used_bytes / storage.total_bytes, default=None)
+    return [
+        row.node,
+        _UNKNOWN if row.cpu_percent is None else f"{row.cpu_percent:.0f}% of {row.cpus}",
+        _share(row.memory_used_bytes, row.memory_total_bytes, warn=False),
+        _share(row.root_used_bytes, row.root_total_bytes),
+        _share(fullest.used_bytes, fullest.total_bytes, suffix=f" ({fullest.name})") if fullest else _UNKNOWN,
+    ]
+
+
+def storage_cells(rows: Sequence[UsageRow]) -> list[list[Cell]]:
+    """Return the node, the name and the usage of every storage."""
+    return [
+        [row.node, storage.name, _share(storage.used_bytes, storage.total_bytes)]
+        for row in rows
+        for storage in row.storages
+    ]
+
+
+def _share(used: int | None, total: int | None, *, suffix: str = "", warn: bool = True) -> Cell:
+    if used is None or not total:
+        return _UNKNOWN
+    text = f"{used / total:.0%} of {compact_size(total)}{suffix}"
+    return (text, "warn") if warn and used / total >= FULL_SHARE else text
+
+
 def _applies_to(node: NodeRow, column: Column) -> bool:
     """Check that the column has a meaning for the node. A reinstalled node is standalone but still has a node ID."""
     return node.state is not NodeState.NOT_CLUSTERED or node.nodeid is not None or column.name not in _MEMBER_COLUMNS
@@ -192,10 +225,6 @@ def _links_are_healthy(report: StatusReport) -> bool:
     """Return whether all links are connected, except those of nodes without corosync. The matrix is then omitted."""
     down = {node.name for node in report.nodes if node.state in _WITHOUT_LINKS}
     return all(row.state is LinkState.CONNECTED or {row.source, row.target} & down for row in report.links)
-
-
-def _evidence(report: ClusterReport) -> Collection[str]:
-    return {line for finding in report.findings for line in finding.evidence}
 
 
 def _known(value: Any, shown: Callable[[Any], str] = str) -> Cell:
