@@ -1,14 +1,17 @@
-"""Describe a change or a difference in one sentence, with the lines that show the former value."""
+"""Describe a change or a difference in one sentence or as evidence, with the lines that show the former value."""
 
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
 from dataclasses import dataclass
 
+from pvefleet.core.formatting import count, span
 from pvefleet.core.node_runtime.allow_list.lines import SHOWN_PLACEHOLDER
 from pvefleet.facts.changes.items import ItemKind, Key, Value
 from pvefleet.features.changes.differences import Change, Difference, changed_lines
 
+_MAX_DIFF_LINES = 6
 _LABELS = {
     ItemKind.GUEST: "configuration of guest {}",
     ItemKind.PACKAGE: "package {}",
@@ -117,3 +120,36 @@ def _one_line(key: Key, value: Value | None) -> str:
 
 def _lines(before: Value | None, after: Value | None, with_headings: bool) -> tuple[str, ...]:
     return tuple(line.replace("\t", "  ") for line in changed_lines(before, after, with_headings=with_headings))
+
+
+def suspect_lines(found: Sequence[Change | Difference], now: float) -> tuple[str, ...]:
+    """Return one line of evidence for each suspect, followed by its changed lines. *now* is by the nodes' clock."""
+    lines = []
+    for suspect in found:
+        description = describe(suspect, with_headings=True)
+        place = f" on {suspect.node}" if suspect.node else ""
+        when = f" ({_age(suspect, now)})" if isinstance(suspect, Change) else ""
+        lines.append(f"suspect: {description.item}{place}: {description.summary}{when}")
+        lines += [f"  {line}" for line in description.lines[:_MAX_DIFF_LINES]]
+        if hidden := len(description.lines[_MAX_DIFF_LINES:]):
+            lines.append(f"  and {count(hidden, 'more line')}")
+        if description.command:
+            lines.append(f"  to inspect it{place}: {description.command}")
+        if downgrade := _downgrade(suspect):
+            lines.append(f"  to install the former version: {downgrade}")
+    return tuple(lines)
+
+
+def _downgrade(suspect: Change | Difference) -> str:
+    """Return the command that installs the former version of an upgraded package; empty for any other suspect."""
+    if not isinstance(suspect, Change) or suspect.transition.key.kind is not ItemKind.PACKAGE:
+        return ""
+    key, before = suspect.transition.key, suspect.transition.before
+    if not (before and before.lines):
+        return ""
+    return shlex.join(("apt", "install", f"{key.name}={before.lines[0].split()[0]}"))
+
+
+def _age(change: Change, now: float) -> str:
+    earliest, latest = (span(max(0.0, now - at)) for at in (change.transition.earliest, change.transition.latest))
+    return f"{latest} ago" if earliest == latest else f"within the last {earliest}"

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import logging
+import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -27,11 +28,18 @@ from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.state_machine import Phase, Stopped
 from pvefleet.engine.timeline import unix_time
 from pvefleet.facts.section import Reads
+from pvefleet.features.changes.describe import suspect_lines
 from pvefleet.features.changes.differences import node_states
-from pvefleet.features.changes.probes import Probe, probes, suspect_lines
 from pvefleet.features.changes.sources.section import CHANGES
 from pvefleet.features.changes.suspects import suspects
-from pvefleet.features.diagnosis.failing_objects import failing_object, native_output, reads_for, step_nodes
+from pvefleet.features.diagnosis.failing_objects import (
+    Probe,
+    failing_object,
+    native_output,
+    probes,
+    reads_for,
+    step_nodes,
+)
 from pvefleet.model.cluster import Cluster
 
 _LOG = logging.getLogger(__name__)
@@ -138,15 +146,13 @@ class _Collector:
         yield self._with_suspects(known, failure, float(tasks[0].ended_at or 0) if tasks else 0.0)
 
     def _with_probe(self, known: StepFailure, failure: Failure) -> StepFailure:
-        """Run the probes until one of them gives a reason. A start needs a gate, and is left to the step's retry."""
+        """Run the probes until one of them gives a reason."""
         for probe in probes(failure) if failure.nodes else ():
-            if probe.changes_state:
-                continue
             if probe.argv[0] == "journalctl":
                 # Older lines have nothing to do with this step.
                 probe = replace(probe, argv=(*probe.argv, f"--since=-{self._seconds_since_intent(known.step)}s"))
             if error := first_specific_error(self._run_probe(probe))[:_MAX_LINE]:
-                return replace(known, error=error, probe=probe.command, probe_node=probe.node)
+                return replace(known, error=error, probe=shlex.join(probe.argv), probe_node=probe.node)
         return known
 
     def _seconds_since_intent(self, step: str) -> int:

@@ -1,10 +1,10 @@
-"""Derive the object that a failed step concerns from its targets, its commands and its native error. No I/O."""
+"""Derive the object that a failed step concerns from its targets, commands and native error, and how to probe it."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Collection, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import takewhile
 
 from pvefleet.core.failure import Failure, ObjectKind
@@ -24,6 +24,14 @@ _STORAGE = re.compile(r"\bstorage '([\w.-]+)'")
 _LOGIN = re.compile(r"\bssh\b|Permission denied \(|[Hh]ost key")
 _DEPENDENCY = re.compile(r"^(?:file=|volume=)?([A-Za-z][\w.-]+):|\bbridge=([^,]+)")
 """The storage or the bridge in the value of a guest's option."""
+
+
+@dataclass(frozen=True, slots=True)
+class Probe:
+    """A native command that shows why an object fails, and changes nothing."""
+
+    node: str
+    argv: tuple[str, ...]
 
 
 def reads_for(step: Step) -> Reads:
@@ -70,6 +78,29 @@ def failing_object(cluster: Cluster, step: Step, reason: str) -> tuple[Failure, 
         nodes = tuple(node for node in failure.nodes if f"[{node}]" in " ".join(errors)) or failure.nodes
         return replace(failure, kind=ObjectKind.STORAGE, name=storage[1], nodes=nodes), tasks
     return failure, tasks
+
+
+def probes(failure: Failure) -> tuple[Probe, ...]:
+    """Return the probes of *failure*, the most telling one first.
+
+    A guest has none. Its start needs a gate and is left to the step's retry, and ``qm showcmd`` activates its volumes.
+    """
+    node, target = failure.nodes[0], failure.nodes[-1]
+    match failure.kind:
+        case ObjectKind.STORAGE:
+            return (Probe(node, ("pvesm", "status", "--storage", failure.name)),)
+        case ObjectKind.SERVICE:
+            return (_journal_probe(node, failure.name),)
+        case ObjectKind.LOGIN:
+            known_hosts = f"UserKnownHostsFile=/etc/pve/nodes/{target}/ssh_known_hosts"
+            options = ("BatchMode=yes", "ConnectTimeout=5", "UpdateHostKeys=no", f"HostKeyAlias={target}", known_hosts)
+            argv = ("ssh", "-v", *(f"-o{option}" for option in options), f"root@{target}", "true")
+            return Probe(node, argv), _journal_probe(target, "ssh")
+    return ()
+
+
+def _journal_probe(node: str, unit: str) -> Probe:
+    return Probe(node, ("journalctl", "-b", "-u", unit, "-n", "40", "-o", "cat", "--no-pager"))
 
 
 def _vmids(step: Step) -> list[int]:

@@ -9,7 +9,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import replace
 
-from pvefleet.core.advice import manual_step, pvefleet_step
+from pvefleet.core.advice import manual_step, native_step, pvefleet_step
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.formatting import selector_for
@@ -86,10 +86,10 @@ def _with_investigation(finding: Finding) -> Finding:
     failure = finding.failure
     if failure is None or not failure.is_lasting:
         return finding
-    # A healthy cluster.status does not pay for this import.
-    from pvefleet.features.changes.probes import probes
-
     node = failure.nodes[0]
-    steps = [probe.step for probe in probes(failure) if failure.kind is ObjectKind.CONTAINER and not failure.reason]
-    changes = pvefleet_step(f"Show what has changed on {node}", TaskCall("cluster.changes", node))
-    return replace(finding, investigation=(*steps, changes, _REPAIR))
+    steps = [pvefleet_step(f"Show what has changed on {node}", TaskCall("cluster.changes", node)), _REPAIR]
+    # A VM has no verbose start. The log of its start task has all messages.
+    if failure.kind is ObjectKind.CONTAINER and not failure.reason:
+        text = f"Start CT {failure.name} with LXC's debug log on {node}"
+        steps.insert(0, native_step(text, f"pct start {failure.name} --debug", node=node))
+    return replace(finding, investigation=tuple(steps))

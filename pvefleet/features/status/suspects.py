@@ -10,9 +10,8 @@ from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.finding import Finding
 from pvefleet.core.native_errors import first_specific_error
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.features.changes.describe import describe
+from pvefleet.features.changes.describe import describe, suspect_lines
 from pvefleet.features.changes.differences import Change, Difference, node_states
-from pvefleet.features.changes.probes import suspect_lines
 from pvefleet.features.changes.sources.section import CHANGES
 from pvefleet.features.changes.suspects import possible_repair, suspects
 from pvefleet.features.status.sources.ssh_journal import SSH_JOURNAL

@@ -5,8 +5,9 @@ import pytest
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.native_errors import first_specific_error
 from pvefleet.facts.changes.items import ItemKind, Key, Transition, plain_value
+from pvefleet.features.changes.describe import suspect_lines
 from pvefleet.features.changes.differences import Change
-from pvefleet.features.changes.probes import probes, suspect_lines
+from pvefleet.features.diagnosis.failing_objects import probes
 
 LXC_GENERIC = """\
 run_buffer: 571 Script exited with status 25
@@ -59,16 +60,16 @@ def test_first_specific_error_of_ssh_skips_its_banner():
     assert first_specific_error(output.splitlines()) == "Host key verification failed."
 
 
-def test_only_the_probes_that_start_a_guest_change_something():
-    changing = {kind for kind in ObjectKind for probe in probes(Failure(kind, "1", ("a", "b"))) if probe.changes_state}
+def test_no_probe_starts_a_guest():
+    programs = {probe.argv[0] for kind in ObjectKind for probe in probes(Failure(kind, "1", ("a", "b")))}
 
-    assert changing == {ObjectKind.VM, ObjectKind.CONTAINER}
+    assert programs == {"pvesm", "journalctl", "ssh"}
 
 
 def test_a_login_is_probed_on_both_nodes():
-    source, target = probes(Failure(ObjectKind.LOGIN, "", ("pve01", "pve02")), target_address="192.0.2.2")
+    source, target = probes(Failure(ObjectKind.LOGIN, "", ("pve01", "pve02")))
 
-    assert (source.node, source.argv[-2], target.node) == ("pve01", "root@192.0.2.2", "pve02")
+    assert (source.node, source.argv[-2], target.node) == ("pve01", "root@pve02", "pve02")
 
 
 def test_a_suspect_shows_its_age_and_a_limited_number_of_former_lines():
