@@ -15,7 +15,7 @@ from zoneinfo import ZoneInfo
 
 from pvefleet.facts.changes import document
 from pvefleet.facts.changes.items import Key, Value
-from pvefleet.features.anonymize.logs import prepare_log
+from pvefleet.facts.task_logs import without_options
 from pvefleet.features.anonymize.pseudonyms import Pseudonyms, rewrite
 
 TEXT_SOURCES = frozenset(
@@ -61,6 +61,18 @@ _KEY_COMMENT = re.compile(r"( AAAA\S+) (?!root@\S+$).*", re.MULTILINE)
 _PEM = re.compile(r"(-----BEGIN CERTIFICATE-----)([A-Za-z0-9+/=\s]+)(-----END CERTIFICATE-----)")
 _UNREADABLE = (ValueError, EOFError, AssertionError, struct.error, tarfile.TarError, zlib.error)
 
+_STATUS = r"UPID:\S+ (?:[01] )?[0-9A-F]{8} (.*)"
+_MESSAGES = {
+    **dict.fromkeys(("task-history", "recent-boot-tasks", "ha-tasks", "acme-orders", "backup-tasks"), _STATUS),
+    "machine-states": rf'"status": "({_JSON_TEXT})"|"log": \["({_JSON_TEXT}(?:", "{_JSON_TEXT})*)"\]',
+    "silent-tasks": rf'"last": "({_JSON_TEXT})"',
+    "replication-logs": r"\t(.*)",
+    "ssh-journal": r"(.+)",
+    **dict.fromkeys(("unit-journals", "loop-journals"), r"^[\d.]+ \S+ \S+: (.*)"),
+}
+"""For each source that quotes a log, a pattern whose last matching group is a message."""
+_NUMBER = re.compile(r"UPID:\S+|20\d\d[-_]\d\d[-_]\d\d|__replicate_\S+|(?<![^\W_])(\d{4,})(?![^\W_])")
+
 
 def serial_numbers(output: bytes) -> Iterator[str]:
     """Yield the values of the fields in *output* that contain a serial number."""
@@ -93,12 +105,31 @@ class SourceMasker:
         """Return the masked output of *source*, or None if the source is not listed or has an unexpected format."""
         if source not in self._by_source:
             return None
-        text = prepare_log(source, stdout.decode(errors="surrogateescape"), self._vmids, self._pseudonyms.mask_hex)
-        stdout = text.encode(errors="surrogateescape")
+        if source in _MESSAGES:
+            stdout = self._log(source, stdout.decode(errors="surrogateescape")).encode(errors="surrogateescape")
         try:
             return stdout and self._by_source[source](stdout), self._text(stderr)
         except _UNREADABLE:
             return None
+
+    def _log(self, source: str, text: str) -> str:
+        """Return the output of *source* without options, and with other digits for each long number in a message.
+
+        Any program can write to a log, so its numbers are private too. VMIDs, dates, task IDs and the names of
+        replication snapshots are kept.
+        """
+
+        def number(match: re.Match[str]) -> str:
+            return match[0] if match[1] is None or match[1] in self._vmids else self._pseudonyms.mask_hex(match[1])
+
+        def message(match: re.Match[str]) -> str:
+            start, end = match.span(match.lastindex or 0)
+            found = match.string[start:end]
+            lines = found.split('", "') if source == "machine-states" else [found]
+            masked = '", "'.join(_NUMBER.sub(number, without_options(line)) for line in lines)
+            return match.string[match.start() : start] + masked + match.string[end : match.end()]
+
+        return re.sub(_MESSAGES[source], message, text, flags=re.MULTILINE)
 
     def _text(self, data: bytes) -> bytes:
         if b"\0" in data:

@@ -29,6 +29,16 @@ _HARDWARE_ID = re.compile(
     r"(?:[0-9a-f]{2}:){5}[0-9a-f]{2}|[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?<=UUID=)\S+", re.IGNORECASE
 )
 
+_AUTHKEY = Key(ItemKind.FILE, "/etc/corosync/authkey")
+_AUTHKEY_ACCESS = ("0400 root:root", "0644 root:root")
+"""The access on the node that created the cluster, and on a node that joined it."""
+_KNOWN_HOSTS = Key(ItemKind.FILE, "/etc/ssh/ssh_known_hosts")
+_KNOWN_HOSTS_LINK = ("link to /etc/pve/priv/known_hosts",)
+"""Only the node that created the cluster has this link. Older releases created and needed it on every node."""
+_BACKUP_LOGS = Key(ItemKind.FILE, "/var/log/vzdump")
+"""The first backup on a node creates this directory."""
+_DEFAULT_DIRECTORY = (("directory",), "0755 root:root")
+
 
 @dataclass(frozen=True, slots=True)
 class Change:
@@ -128,6 +138,27 @@ def _common_form(key: Key, value: Value | None, node: str, addresses: Mapping[st
 def _without_identity(line: str, node: str, addresses: Mapping[str, str]) -> str:
     line = re.sub(rf"\b{re.escape(node)}\b", "NODE", _HARDWARE_ID.sub("ID", line))
     return " ".join(re.sub(r"[0-9a-f.:]{3,}", lambda match: addresses.get(match[0], match[0]), line).split())
+
+
+def without_expected_differences(states: Mapping[str, NodeChanges]) -> dict[str, NodeChanges]:
+    """Return *states* with items that differ only if a node deviates from what Proxmox VE has set up."""
+    ignored = set()
+    if [value.lines for value in _existing_values(states, _KNOWN_HOSTS)] == [_KNOWN_HOSTS_LINK]:
+        ignored.add(_KNOWN_HOSTS)
+    if {(value.lines, value.access) for value in _existing_values(states, _BACKUP_LOGS)} == {_DEFAULT_DIRECTORY}:
+        ignored.add(_BACKUP_LOGS)
+    return {name: replace(state, items=_comparable_items(state.items, ignored)) for name, state in states.items()}
+
+
+def _existing_values(states: Mapping[str, NodeChanges], key: Key) -> list[Value]:
+    return [state.items[key] for state in states.values() if key in state.items]
+
+
+def _comparable_items(items: Mapping[Key, Value], ignored: set[Key]) -> dict[Key, Value]:
+    comparable = {key: value for key, value in items.items() if key not in ignored}
+    if (authkey := items.get(_AUTHKEY)) and authkey.access in _AUTHKEY_ACCESS:
+        comparable[_AUTHKEY] = replace(authkey, access="0400 or 0644 root:root")
+    return comparable
 
 
 def changed_lines(before: Value | None, after: Value | None, *, with_headings: bool = False) -> tuple[str, ...]:

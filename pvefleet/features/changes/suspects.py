@@ -10,8 +10,14 @@ from enum import IntEnum
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.facts.changes.document import NodeChanges
 from pvefleet.facts.changes.items import ItemKind, Key, is_same
-from pvefleet.features.changes.differences import Change, Difference, changed_lines, cluster_changes, differences
-from pvefleet.features.changes.expected_differences import without_expected_differences
+from pvefleet.features.changes.differences import (
+    Change,
+    Difference,
+    changed_lines,
+    cluster_changes,
+    differences,
+    without_expected_differences,
+)
 from pvefleet.model.names import NodeNames
 
 MAX_SUSPECTS = 3

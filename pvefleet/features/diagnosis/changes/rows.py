@@ -10,8 +10,7 @@ from pvefleet.core.formatting import utc_time
 from pvefleet.facts.changes.document import NodeChanges
 from pvefleet.facts.changes.items import ItemKind, Key, Transition, is_same
 from pvefleet.features.changes.describe import describe
-from pvefleet.features.changes.differences import Change, cluster_changes, differences
-from pvefleet.features.changes.expected_differences import without_expected_differences
+from pvefleet.features.changes.differences import Change, cluster_changes, differences, without_expected_differences
 from pvefleet.features.diagnosis.sources.actions import GuestAction
 
 _CLOCK_TOLERANCE = 3.0
