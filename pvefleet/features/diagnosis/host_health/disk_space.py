@@ -94,7 +94,6 @@ def _root_problems(node: ClusterNode) -> Iterator[str]:
 def _read_only_findings(cluster: Cluster, node: ClusterNode) -> Iterator[Finding]:
     root = mount_of("/", node[MOUNTS].or_else(()))
     if root is not None and (options := root.options & _READ_ONLY_OPTIONS):
-        at_risk = on_mount(cluster, node, "/")
-        evidence = [f"{root.device} ({root.type}) has the mount option {min(options)}", at_risk.evidence]
+        evidence = [f"{root.device} ({root.type}) has the mount option {min(options)}"]
         message = f"the root file system of {node.name} is read-only{reset_warning(node)}"
-        yield ROOT_READ_ONLY.finding(node.name, message, evidence, affected=at_risk.vmids)
+        yield on_mount(cluster, node, "/").finding(ROOT_READ_ONLY, node.name, message, evidence)

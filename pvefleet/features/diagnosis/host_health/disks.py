@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import reduce
-from operator import or_
 
 from pvefleet.core.advice import Fix, manual_step, native_step
 from pvefleet.core.finding import Finding
@@ -19,8 +17,8 @@ from pvefleet.core.findings.disks import (
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.formatting import count, listed
 from pvefleet.facts.storage.zfs_pools import DEGRADED
-from pvefleet.features.diagnosis.host_health import guests_at_risk
 from pvefleet.features.diagnosis.host_health.failed_probes import is_hanging, unread_probe_finding
+from pvefleet.features.diagnosis.host_health.guests_at_risk import on_block_device
 from pvefleet.features.diagnosis.host_health.raid_arrays import faulty_md_arrays
 from pvefleet.features.diagnosis.sources.block_devices import BLOCK_DEVICES, BlockDevice
 from pvefleet.features.diagnosis.sources.disks import DISKS, Disk, Smart
@@ -95,10 +93,9 @@ def _nvme_path_findings(cluster: Cluster, node: ClusterNode, disks: tuple[Disk, 
     degraded = [disk for disk in disks if _HEALTHY.intersection(disk.states) and not _HEALTHY.issuperset(disk.states)]
     if degraded:
         names = [disk.name for disk in degraded]
-        risk = reduce(or_, (guests_at_risk.on_block_device(cluster, node, name) for name in names))
-        evidence = [*(f"{disk.name}: controller states: {listed(disk.states)}" for disk in degraded), risk.evidence]
+        evidence = [f"{disk.name}: controller states: {listed(disk.states)}" for disk in degraded]
         message = f"{node.name} has lost an NVMe path to {listed(names)}"
-        yield PATH_LOST.finding(node.name, message, evidence, fix=_NVME_PATH_FIX, affected=risk.vmids)
+        yield on_block_device(cluster, node, *names).finding(PATH_LOST, node.name, message, evidence, _NVME_PATH_FIX)
 
 
 def _unchecked_findings(node: ClusterNode, disks: tuple[Disk, ...]) -> Iterator[Finding]:
@@ -159,12 +156,11 @@ def _damage(smart: Smart) -> list[str]:
 def _disk_finding(
     cluster: Cluster, node: ClusterNode, disk: Disk, kind: Kind, fault: str, *evidence: str, fix: Fix = ()
 ) -> Finding:
-    risk, device = guests_at_risk.on_block_device(cluster, node, disk.name), _block_device(node, disk)
+    risk, device = on_block_device(cluster, node, disk.name), _block_device(node, disk)
     # The serial number is on the disk's label, whereas its name can change at the next boot.
     identity = [f"serial number or WWN: {device.identifiers[0]}"] if device and device.identifiers else []
     message = f"disk {disk.name} on {node.name} {fault}"
-    lines = [*evidence, *identity, risk.evidence]
-    return kind.finding(node.name, message, lines, fix=fix, affected=risk.vmids, device=f"/dev/{disk.name}")
+    return risk.finding(kind, node.name, message, [*evidence, *identity], fix, device=f"/dev/{disk.name}")
 
 
 def _block_device(node: ClusterNode, disk: Disk) -> BlockDevice | None:

@@ -9,7 +9,12 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import reduce
+from operator import or_
 
+from pvefleet.core.advice import Fix
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.kind import Kind, PlaceholderValue
 from pvefleet.core.formatting import listed
 from pvefleet.core.storage.types import directory_of, is_local_zfs, type_of
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -35,7 +40,7 @@ class AtRisk:
     """The storages and guests that depend on something. Combine two results with ``|``.
 
     Attributes:
-        vmids: the guests that are known to depend on it; pass them to a finding as ``affected``.
+        vmids: the guests that are known to depend on it.
         is_complete: whether all configurations were read. If not, more guests may be at risk.
     """
 
@@ -56,13 +61,25 @@ class AtRisk:
         noun = "storage" if len(self.storages) == 1 else "storages"
         return f"guests at risk: {guests}" + (f" ({noun} {listed(self.storages)})" if self.storages else "")
 
+    def finding(
+        self,
+        kind: Kind,
+        subject: str,
+        message: str,
+        evidence: Iterable[str] = (),
+        fix: Fix = (),
+        **names: PlaceholderValue,
+    ) -> Finding:
+        """Return a finding that affects these guests, and names them in its last line of evidence."""
+        return kind.finding(subject, message, [*evidence, self.evidence], fix=fix, affected=self.vmids, **names)
+
 
 _UNKNOWN = AtRisk(is_complete=False)
 
 
 def on_storage(cluster: Cluster, node: ClusterNode, *names: str) -> AtRisk:
     """Return the guests of *node* with a disk on one of the named storages."""
-    return AtRisk(tuple(sorted(names))) | _guests(cluster, node, names, lambda _path: False)
+    return _guests(cluster, node, names, lambda _path: False)
 
 
 def on_pool(cluster: Cluster, node: ClusterNode, pool: str) -> AtRisk:
@@ -84,27 +101,30 @@ def on_volume_group(cluster: Cluster, node: ClusterNode, group: str, *, thin_poo
         if storage.get("vgname") == group and thin_pool in ("", storage.get("thinpool"))
     ]
     if thin_pool:
-        return _guests(cluster, node, names, lambda _path: False)
+        return on_storage(cluster, node, *names)
 
     def is_in_group(path: str) -> bool:
         return is_below(path, f"/dev/{group}") or _volume_group(path.removeprefix("/dev/mapper/")) == group
 
-    return _on_mounts(cluster, node, lambda mount: is_in_group(mount.device)) | _guests(
-        cluster, node, names, is_in_group
-    )
+    mounted = _on_mounts(cluster, node, lambda mount: is_in_group(mount.device))
+    return mounted | _guests(cluster, node, names, is_in_group)
 
 
-def on_mount(cluster: Cluster, node: ClusterNode, directory: str) -> AtRisk:
-    """Return what depends on the file system that is mounted at *directory*: storages and bind mounts."""
-    return _on_mounts(cluster, node, lambda mount: mount.directory == directory, Mount(directory, "", "", frozenset()))
+def on_mount(cluster: Cluster, node: ClusterNode, *directories: str) -> AtRisk:
+    """Return what depends on the file systems that are mounted at *directories*: storages and bind mounts."""
+    assumed = (Mount(directory, "", "", frozenset()) for directory in directories)
+    return _on_mounts(cluster, node, lambda mount: mount.directory in directories, *assumed)
 
 
-def on_block_device(cluster: Cluster, node: ClusterNode, device: str) -> AtRisk:
-    """Return what depends on a block device, such as ``sda``, ``/dev/md0``, ``nvme0`` or ``/dev/mapper/mpatha``.
+def on_block_device(cluster: Cluster, node: ClusterNode, *devices: str) -> AtRisk:
+    """Return what depends on block devices, such as ``sda``, ``/dev/md0``, ``nvme0`` or ``/dev/mapper/mpatha``.
 
-    This follows the device to its pools, volume groups and mounts, and finds guests to which it is passed through.
+    This follows each device to its pools, volume groups and mounts, and finds guests to which it is passed through.
     """
-    stack = _stack_on(node, device)
+    return reduce(or_, (_on_stack(cluster, node, _stack_on(node, device)) for device in devices), AtRisk())
+
+
+def _on_stack(cluster: Cluster, node: ClusterNode, stack: Sequence[BlockDevice]) -> AtRisk:
     if not stack:
         return _UNKNOWN
     result = _guests(cluster, node, (), lambda path: any(_is_path_of(part, path) for part in stack))
@@ -116,9 +136,7 @@ def on_block_device(cluster: Cluster, node: ClusterNode, device: str) -> AtRisk:
     elif not _is_single_volume(stack):
         for group in {_volume_group(part.name) for part in stack if part.type == "lvm"} - {""}:
             result |= on_volume_group(cluster, node, group)
-    for directory in {part.mount_point for part in stack if part.mount_point.startswith("/")}:
-        result |= on_mount(cluster, node, directory)
-    return result
+    return result | on_mount(cluster, node, *(part.mount_point for part in stack if part.mount_point.startswith("/")))
 
 
 def container_on(cluster: Cluster, node: ClusterNode, device: str) -> tuple[int, str] | None:
@@ -239,7 +257,7 @@ def _is_path_of(device: BlockDevice, path: str) -> bool:
 def running_guests(node: ClusterNode) -> AtRisk:
     """Return the guests that run on *node*."""
     processes = node.guest_processes.or_none
-    return AtRisk(vmids=tuple(sorted(processes.with_process))) if processes else AtRisk(is_complete=False)
+    return AtRisk(vmids=tuple(sorted(processes.with_process))) if processes else _UNKNOWN
 
 
 def guest_label(cluster: Cluster, vmid: int) -> str:

@@ -15,11 +15,7 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.native_errors import first_specific_error
 from pvefleet.core.storage.types import directory_of, type_of
 from pvefleet.features.diagnosis.host_health.failed_probes import is_hanging
-from pvefleet.features.diagnosis.host_health.guests_at_risk import (
-    AtRisk,
-    on_mount,
-    on_storage,
-)
+from pvefleet.features.diagnosis.host_health.guests_at_risk import AtRisk, on_mount, on_storage
 from pvefleet.features.diagnosis.sources.mounts import MOUNTS, Mount
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster import Cluster
@@ -42,14 +38,10 @@ def hung_mount_findings(cluster: Cluster) -> Iterator[Finding]:
         yield _storage_finding(cluster, name, mounts)
     for node in cluster.responding_nodes:
         if others := [mount for mount in _hung_mounts(node) if not _storages_on(cluster, node, mount)]:
-            at_risk = AtRisk()
-            for mount in others:
-                at_risk |= on_mount(cluster, node, mount.directory)
+            at_risk = on_mount(cluster, node, *(mount.directory for mount in others))
             subject = f"mount {others[0].directory} does" if len(others) == 1 else f"{len(others)} network mounts do"
-            evidence = [*map(_describe, others), at_risk.evidence]
-            yield MOUNT_HANGS.finding(
-                node.name, f"{subject} not respond on {node.name}", evidence, affected=at_risk.vmids
-            )
+            message = f"{subject} not respond on {node.name}"
+            yield at_risk.finding(MOUNT_HANGS, node.name, message, map(_describe, others))
 
 
 def hung_storages(cluster: Cluster) -> dict[str, dict[str, Mount]]:
@@ -122,9 +114,7 @@ def needs_storage_query(cluster: Cluster, node: ClusterNode) -> bool:
     blocks. A hung mount needs no confirmation. Overload can also delay the statistics, but does not rule out a fault.
     """
     statistics, mounts = node.published_usage.or_none, node[MOUNTS]
-    if statistics is None or not mounts.is_read or statistics.silent_seconds is None:
-        return False
-    if _hung_mounts(node):
+    if statistics is None or not mounts.is_read or statistics.silent_seconds is None or _hung_mounts(node):
         return False
     storages, mounted = _remote_storages(cluster, node), {mount.directory for mount in mounts.value}
     if any(type_of(storage).is_mounted and directory_of(storage) not in mounted for storage in storages):
@@ -139,22 +129,21 @@ def _remote_storages(cluster: Cluster, node: ClusterNode) -> list[Storage]:
 
 def _storage_finding(cluster: Cluster, name: str, mounts: Mapping[str, Mount]) -> Finding:
     at_risk, is_in_use = AtRisk(), False
-    for node in (node for node in cluster.responding_nodes if node.name in mounts):
-        mount = mounts[node.name]
+    nodes_by_state: dict[str, list[str]] = {}
+    for node_name, mount in mounts.items():
+        node = cluster.node(node_name)
         is_whole_mount = _storages_on(cluster, node, mount) == (name,)
         on_node = on_mount(cluster, node, mount.directory) if is_whole_mount else on_storage(cluster, node, name)
         running = node.guest_processes.or_none
         is_in_use |= running is not None and not running.with_process.isdisjoint(on_node.vmids)
         at_risk |= AtRisk((), on_node.vmids, on_node.is_complete)
-    nodes_by_state: dict[str, list[str]] = {}
-    for node_name, mount in mounts.items():
         nodes_by_state.setdefault(_describe(mount), []).append(node_name)
-    evidence = [*(f"{listed(nodes)}: {state}" for state, nodes in nodes_by_state.items()), at_risk.evidence]
+    evidence = [f"{listed(nodes)}: {state}" for state, nodes in nodes_by_state.items()]
     storage = cluster.storages.or_else({}).get(name)
     fix = GUESTS_ON_HUNG_STORAGE.fix if storage is None or type_of(storage).is_mounted else _REPAIR_SERVER
     kind = GUESTS_ON_HUNG_STORAGE if is_in_use else STORAGE_NOT_ONLINE
     message = f"storage {name} does not respond on {listed(list(mounts))}"
-    return kind.finding(name, message, evidence, fix=fix, affected=at_risk.vmids, node=next(iter(mounts)))
+    return at_risk.finding(kind, name, message, evidence, fix, node=next(iter(mounts)))
 
 
 def _hung_mounts(node: ClusterNode) -> list[Mount]:

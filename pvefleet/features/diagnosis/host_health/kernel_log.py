@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from functools import reduce
-from operator import or_
 
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
@@ -103,8 +101,7 @@ class _RecentFaults:
         machine = self.node.machine.or_none
         at = int((machine.clock if machine else 0) - events[0].age)
         window: dict[str, PlaceholderValue] = {"since": f"@{at - 10}", "until": f"@{at + 10}"}
-        evidence = [*_quotes(events), *more, at_risk.evidence]
-        return kind.finding(self.node.name, message, evidence, fix=fix, affected=at_risk.vmids, **window, **names)
+        return at_risk.finding(kind, self.node.name, message, [*_quotes(events), *more], fix, **window, **names)
 
 
 def _names(events: Events) -> list[str]:
@@ -174,10 +171,6 @@ def _storage_findings(recent: _RecentFaults) -> Iterator[Finding]:
     cluster, node = recent.facts, recent.node
     errors, damaged, hung = recent.of(Fault.IO_ERROR), recent.of(Fault.FILESYSTEM_ERROR), recent.of(Fault.HUNG_TASK)
     errors = sorted([*errors, *_repeated_ata_exceptions(recent)], key=lambda event: event.age)
-
-    def users(devices: Sequence[str]) -> AtRisk:
-        return reduce(or_, (on_block_device(cluster, node, device) for device in devices))
-
     if errors:
         above = _built_on(node, _names(errors))
         disks = sorted((name for name in _names(errors) if name not in above), key=_is_controller)
@@ -187,12 +180,14 @@ def _storage_findings(recent: _RecentFaults) -> Iterator[Finding]:
         more, device = [*_serial_numbers(node, disks), *_quotes(effects)], f"/dev/{disks[0]}"
         fix = kernel.FILESYSTEM_ERRORS.fix if disks[0].startswith(("dm-", "md", "zd", "rbd")) else ()
         fix = _FIX_CONTROLLER if _is_controller(disks[0]) else _container_fix(recent, disks[0]) or fix
-        yield recent.finding(kernel.DISK_ERRORS, message, errors, users(disks), more, fix, device=device)
+        at_risk = on_block_device(cluster, node, *disks)
+        yield recent.finding(kernel.DISK_ERRORS, message, errors, at_risk, more, fix, device=device)
         damaged, hung = ([event for event in events if event not in effects] for events in (damaged, hung))
     if devices := _names(damaged):
         message = f"the kernel on {node.name} reported file system errors on {_devices(recent, devices)}"
         fix, device = _container_fix(recent, devices[0]), f"/dev/{devices[0]}"
-        yield recent.finding(kernel.FILESYSTEM_ERRORS, message, damaged, users(devices), fix=fix, device=device)
+        at_risk = on_block_device(cluster, node, *devices)
+        yield recent.finding(kernel.FILESYSTEM_ERRORS, message, damaged, at_risk, fix=fix, device=device)
     if hung:
         blocked = listed(list(dict.fromkeys(_blocked_process(cluster, event) for event in hung)))
         still_blocked = _names([event for event in hung if event.is_still_blocked])
@@ -265,9 +260,8 @@ def _hardware_findings(recent: _RecentFaults) -> Iterator[Finding]:
         yield recent.finding(kernel.MANY_CORRECTED_ERRORS, message, corrected, running_guests(node))
     if bugs := recent.of(Fault.OOPS, Fault.LOCKUP):
         what = "an internal error (oops)" if recent.of(Fault.OOPS) else "a processor lockup"
-        yield recent.finding(
-            kernel.KERNEL_BUG, f"the kernel on {node.name} reported {what}", bugs, running_guests(node)
-        )
+        message = f"the kernel on {node.name} reported {what}"
+        yield recent.finding(kernel.KERNEL_BUG, message, bugs, running_guests(node))
 
 
 def _in_devices(events: Events) -> str:

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import reduce
-from operator import or_
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.kernel import CONTAINER_MEMORY_PRESSURE, IO_PRESSURE, MEMORY_PRESSURE
@@ -37,9 +35,9 @@ def _memory_findings(cluster: Cluster, node: ClusterNode, pressure: Pressure) ->
             evidence = [_describe_stall("memory", stall), available]
             yield CONTAINER_MEMORY_PRESSURE.finding(str(vmid), message, evidence, affected=[vmid], node=node.name)
     elif stalled or pressure.memory.sustained >= _HIGH_MEMORY_PERCENT:
-        at_risk, message = running_guests(node), f"processes on {node.name} are stalled by a lack of memory"
-        evidence = [_describe_stall("memory", pressure.memory), available, at_risk.evidence]
-        yield MEMORY_PRESSURE.finding(node.name, message, evidence, affected=at_risk.vmids)
+        message = f"processes on {node.name} are stalled by a lack of memory"
+        evidence = [_describe_stall("memory", pressure.memory), available]
+        yield running_guests(node).finding(MEMORY_PRESSURE, node.name, message, evidence)
 
 
 def _io_findings(cluster: Cluster, node: ClusterNode, pressure: Pressure) -> Iterator[Finding]:
@@ -50,10 +48,10 @@ def _io_findings(cluster: Cluster, node: ClusterNode, pressure: Pressure) -> Ite
         if disk.busy_percent >= _BUSY_PERCENT and (disk.latency_ms is None or disk.latency_ms >= _SLOW_MS)
     ]
     if saturated and pressure.io.sustained >= HIGH_IO_PERCENT:
-        at_risk = reduce(or_, (on_block_device(cluster, node, disk.name) for disk in saturated))
-        message = f"processes on {node.name} are stalled by I/O on {listed([disk.name for disk in saturated])}"
-        evidence = [_describe_stall("I/O", pressure.io), *map(_describe_disk, saturated[:_MAX_DISKS]), at_risk.evidence]
-        yield IO_PRESSURE.finding(node.name, message, evidence, affected=at_risk.vmids)
+        names = [disk.name for disk in saturated]
+        message = f"processes on {node.name} are stalled by I/O on {listed(names)}"
+        evidence = [_describe_stall("I/O", pressure.io), *map(_describe_disk, saturated[:_MAX_DISKS])]
+        yield on_block_device(cluster, node, *names).finding(IO_PRESSURE, node.name, message, evidence)
 
 
 def _describe_stall(resource: str, stall: Stalled) -> str:

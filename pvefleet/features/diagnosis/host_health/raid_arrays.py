@@ -71,8 +71,7 @@ def _finding(cluster: Cluster, node: ClusterNode, array: RaidArray, noun: str, f
         cause = f"its members are {listed(array.members)}"
     in_sync = [f"{array.level}: {array.working} of {array.wanted} members are in sync"] if array.wanted else []
     message = f"{noun} {array.name} on {node.name} {fault}: {cause}"
-    evidence = [*in_sync, risk.evidence]
-    return kind.finding(node.name, message, evidence, fix=fix, affected=risk.vmids, device=f"/dev/{array.name}")
+    return risk.finding(kind, node.name, message, in_sync, fix, device=f"/dev/{array.name}")
 
 
 def _fault(array: RaidArray) -> tuple[Kind, str]:

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from functools import reduce
-from operator import or_
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.disks import ALL_PATHS_LOST, ISCSI_SESSION_DOWN, PATH_LOST
 from pvefleet.core.formatting import listed
 from pvefleet.core.storage.types import uses_kernel_initiator
 from pvefleet.facts.storage.device_mapper import MultipathDevice
-from pvefleet.features.diagnosis.host_health import guests_at_risk
-from pvefleet.features.diagnosis.host_health.guests_at_risk import AtRisk
+from pvefleet.features.diagnosis.host_health.guests_at_risk import AtRisk, on_block_device, on_storage
 from pvefleet.features.diagnosis.sources.iscsi_sessions import ISCSI_SESSIONS, IscsiSession
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
@@ -30,8 +27,7 @@ def path_findings(cluster: Cluster) -> Iterator[Finding]:
             if session.disks and paths.isdisjoint(session.disks):
                 risk = _at_risk(cluster, node, session.disks, [session])
                 message = f"{node.name} has lost its {_describe(session)}"
-                evidence = [f"disks: {listed(session.disks)}", risk.evidence]
-                yield ISCSI_SESSION_DOWN.finding(node.name, message, evidence, affected=risk.vmids)
+                yield risk.finding(ISCSI_SESSION_DOWN, node.name, message, [f"disks: {listed(session.disks)}"])
 
 
 def _multipath_findings(
@@ -47,14 +43,12 @@ def _multipath_findings(
             continue
         names = [device.name for device in affected]
         sessions = [session for session in down if any(set(lost[device]) & set(session.disks) for device in affected)]
-        risk = _at_risk(cluster, node, names, sessions)
         evidence = [
             *(f"{device.name}: failed paths: {listed(lost[device]) or 'all are removed'}" for device in affected),
             *(f"the {_describe(session)} is down" for session in sessions),
-            risk.evidence,
         ]
         message = f"{node.name} has lost {amount} to multipath device{'s' if names[1:] else ''} {listed(names)}"
-        yield kind.finding(node.name, message, evidence, affected=risk.vmids)
+        yield _at_risk(cluster, node, names, sessions).finding(kind, node.name, message, evidence)
 
 
 def _at_risk(cluster: Cluster, node: ClusterNode, devices: Iterable[str], sessions: Sequence[IscsiSession]) -> AtRisk:
@@ -65,8 +59,7 @@ def _at_risk(cluster: Cluster, node: ClusterNode, devices: Iterable[str], sessio
         for storage in cluster.storages_on(node)
         if uses_kernel_initiator(storage) and storage.get("target") in targets
     ]
-    on_devices = (guests_at_risk.on_block_device(cluster, node, device) for device in devices)
-    return reduce(or_, on_devices, guests_at_risk.on_storage(cluster, node, *direct))
+    return on_storage(cluster, node, *direct) | on_block_device(cluster, node, *devices)
 
 
 def _describe(session: IscsiSession) -> str:

@@ -16,8 +16,8 @@ from pvefleet.core.findings.disks import (
 from pvefleet.core.formatting import count, listed
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.storage.zfs_pools import DEGRADED, ONLINE
-from pvefleet.features.diagnosis.host_health import guests_at_risk
 from pvefleet.features.diagnosis.host_health.failed_probes import is_hanging, unread_probe_finding
+from pvefleet.features.diagnosis.host_health.guests_at_risk import on_pool
 from pvefleet.features.diagnosis.sources.pool_health import POOL_ERRORS, POOL_STATES, PoolDevice, PoolStatus
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
@@ -37,12 +37,11 @@ def pool_state_findings(cluster: Cluster) -> Iterator[Finding]:
             if state == DEGRADED:
                 status = details.statuses.get(pool) if details else None
                 yield _degraded_finding(cluster, node, pool, status)
-                if status and status.or_none:
-                    yield from _data_error_findings(cluster, node, pool, status.value)
+                if status and status.or_none and status.value.data_errors:
+                    yield from _error_findings(cluster, node, pool, status.value)
             elif state != ONLINE:
-                yield _stopped_finding(
-                    cluster, node, pool, state, details.failed_devices.get(pool, ()) if details else ()
-                )
+                devices = details.failed_devices.get(pool, ()) if details else ()
+                yield _stopped_finding(cluster, node, pool, state, devices)
 
 
 def pool_error_findings(cluster: Cluster) -> Iterator[Finding]:
@@ -51,18 +50,16 @@ def pool_error_findings(cluster: Cluster) -> Iterator[Finding]:
         details = node[POOL_ERRORS].or_none
         for pool, status in details.statuses.items() if details else ():
             if status.or_none:
-                yield from _device_error_findings(cluster, node, pool, status.value)
-                yield from _data_error_findings(cluster, node, pool, status.value)
+                yield from _error_findings(cluster, node, pool, status.value)
             elif is_hanging(node, status):
-                risk = guests_at_risk.on_pool(cluster, node, pool)
                 message = f"ZFS pool {pool} on {node.name} does not respond: zpool status timed out"
-                yield POOL_UNRESPONSIVE.finding(node.name, message, [risk.evidence], affected=risk.vmids)
+                yield on_pool(cluster, node, pool).finding(POOL_UNRESPONSIVE, node.name, message)
             else:
                 yield unread_probe_finding(node, status)
 
 
 def _degraded_finding(cluster: Cluster, node: ClusterNode, pool: str, seen: Seen[PoolStatus] | None) -> Finding:
-    status, risk = seen.or_none if seen else None, guests_at_risk.on_pool(cluster, node, pool)
+    status = seen.or_none if seen else None
     message = f"ZFS pool {pool} on {node.name} is degraded"
     if status is None:
         reason = f": {seen.problem.message}" if seen and seen.problem else ""
@@ -74,37 +71,27 @@ def _degraded_finding(cluster: Cluster, node: ClusterNode, pool: str, seen: Seen
             message += f": {listed([f'{_former_name(device)} is {device.state}' for device in failed])}"
     resilvering = status is not None and status.resilvering
     evidence += ["a resilver is in progress"] if resilvering else []
-    return POOL_DEGRADED.finding(
-        node.name,
-        message,
-        [*evidence, risk.evidence],
-        fix=_RESILVER_FIX if resilvering else (),
-        affected=risk.vmids,
-        pool=pool,
-    )
+    fix = _RESILVER_FIX if resilvering else ()
+    return on_pool(cluster, node, pool).finding(POOL_DEGRADED, node.name, message, evidence, fix, pool=pool)
 
 
 def _stopped_finding(cluster: Cluster, node: ClusterNode, pool: str, state: str, devices: tuple[str, ...]) -> Finding:
-    risk = guests_at_risk.on_pool(cluster, node, pool)
     errors = f"I/O errors on {listed(devices)}" if devices else "the kernel log does not name the failed disk"
     message = f"ZFS pool {pool} on {node.name} is {state}"
-    return POOL_STOPPED.finding(node.name, message, [errors, risk.evidence], affected=risk.vmids, pool=pool)
+    return on_pool(cluster, node, pool).finding(POOL_STOPPED, node.name, message, [errors], pool=pool)
 
 
-def _device_error_findings(cluster: Cluster, node: ClusterNode, pool: str, status: PoolStatus) -> Iterator[Finding]:
-    if not status.data_errors and (devices := _unhealthy_devices(status)):
-        risk = guests_at_risk.on_pool(cluster, node, pool)
-        message = f"ZFS pool {pool} on {node.name} has errors on {listed([_former_name(disk) for disk in devices])}"
-        evidence = [*map(_describe, devices), risk.evidence]
-        yield POOL_DEVICE_ERRORS.finding(node.name, message, evidence, affected=risk.vmids, pool=pool)
-
-
-def _data_error_findings(cluster: Cluster, node: ClusterNode, pool: str, status: PoolStatus) -> Iterator[Finding]:
+def _error_findings(cluster: Cluster, node: ClusterNode, pool: str, status: PoolStatus) -> Iterator[Finding]:
+    """Yield a finding for permanent data errors, or else for the errors of devices."""
+    devices = _unhealthy_devices(status)
     if status.data_errors:
-        risk = guests_at_risk.on_pool(cluster, node, pool)
-        message = f"ZFS pool {pool} on {node.name} has {count(status.data_errors, 'permanent data error')}"
-        evidence = [*map(_describe, _unhealthy_devices(status)), risk.evidence]
-        yield POOL_DATA_ERRORS.finding(node.name, message, evidence, affected=risk.vmids, pool=pool)
+        kind, fault = POOL_DATA_ERRORS, count(status.data_errors, "permanent data error")
+    elif devices:
+        kind, fault = POOL_DEVICE_ERRORS, f"errors on {listed([_former_name(disk) for disk in devices])}"
+    else:
+        return
+    message = f"ZFS pool {pool} on {node.name} has {fault}"
+    yield on_pool(cluster, node, pool).finding(kind, node.name, message, map(_describe, devices), pool=pool)
 
 
 def _unhealthy_devices(status: PoolStatus) -> list[PoolDevice]:
