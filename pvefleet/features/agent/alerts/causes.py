@@ -69,27 +69,37 @@ _SAME_SUBJECT: Mapping[str, tuple[str, ...]] = {
 CAUSE_CODES = frozenset((*_RANKS, *_HUNG_STORAGE, links.LINK_DOWN, ha.IN_MAINTENANCE)).union(*_SAME_SUBJECT.values())
 
 
-class _Area(StrEnum):
-    """The first part of a finding code, for the areas whose findings an outage causes."""
+class _Codes(StrEnum):
+    """The beginning of the codes that an outage causes. It is the code that decides, not a finding's severity."""
 
     CEPH = "CEP"
-    GUESTS = "GST"
+    GUEST_WARNINGS = "GST-W"
     HA = "HAV"
     LINKS = "LNK"
     PMXCFS = "PMX"
+    PMXCFS_WARNINGS = "PMX-W"
     QDEVICE = "QDV"
     REPLICATION = "REP"
     SERVICES = "SVC"
     SNAPSHOTS = "SNP"
 
 
-def _area_of(code: str) -> str:
-    return code.partition("-")[0]
-
-
-def _is_warning_code(code: str) -> bool:
-    """Check the severity that the code states. A finding itself may have another severity."""
-    return code.split("-")[1] == "W"
+_AFTER_LOST_QUORUM = (
+    *(_Codes.HA, _Codes.REPLICATION, _Codes.QDEVICE, _Codes.PMXCFS_WARNINGS),
+    *(*_UNREAD, guests.GUEST_CONFS_DIFFER, ceph.NO_MONITOR_QUORUM),
+)
+_AFTER_OUTAGE_OF_ITS_NODE = (
+    *_Codes,
+    *(certificates.CERTIFICATE_MISSING, certificates.NO_CERTIFICATE_SERVED),
+    *(*_UNREAD, STORAGE_NOT_ONLINE, health.NTP_NOT_SYNCHRONIZED),
+)
+_AFTER_ANY_OUTAGE = (ceph.OSDS_DOWN_WITH_NODE, guests.GUEST_CONFS_DIFFER, links.RETRANSMITS, BACKUP_RPO_UNKNOWN)
+"""The findings that the outage of one node causes on other nodes, or for the whole cluster."""
+_NEEDS_OWN_ACTION = (
+    *(ha.FENCING_OVERDUE, ha.HA_GUEST_IN_ERROR),
+    *(replication.POWER_ON_OVERWRITES_DATA, replication.ONLY_REPLICAS_REMAIN),
+)
+"""An outage may trigger these findings, but they mean that recovery has failed or that data is at risk."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +120,7 @@ class Located:
 
     def is_about(self, names: Collection[str]) -> bool:
         """Check that a fault of the nodes in *names* is enough to cause the finding."""
-        if _area_of(self.finding.code) in (_Area.LINKS, _Area.REPLICATION):
+        if self.finding.code.startswith((_Codes.LINKS, _Codes.REPLICATION)):
             # Either end breaks a link or a replication job.
             return not self.nodes.isdisjoint(names)
         return bool(self.nodes) and self.nodes.issubset(names)
@@ -127,7 +137,7 @@ def explains(cause: Located, effect: Located, *, cause_age: float) -> bool:
         return code in (output.SOURCE_UNREAD, TASK_STALLED) and effect.is_about(cause.nodes)
     if cause_code == links.LINK_DOWN:
         return is_logged_after(cause, effect)
-    if cause_code not in _RANKS or _needs_own_action(code):
+    if cause_code not in _RANKS or code in _NEEDS_OWN_ACTION:
         return False
     if code in _RANKS:
         return _explains_node_fault(cause, effect)
@@ -135,12 +145,6 @@ def explains(cause: Located, effect: Located, *, cause_age: float) -> bool:
         return _outage_explains(cause, effect, cause_age)
     # The node is running, but is overloaded or refuses the login.
     return code in _UNREAD and effect.is_about(cause.nodes)
-
-
-def _needs_own_action(code: str) -> bool:
-    """Check for a finding that an outage may trigger, but that means that recovery has failed or data is at risk."""
-    recovery_has_failed = code in (ha.FENCING_OVERDUE, ha.HA_GUEST_IN_ERROR)
-    return recovery_has_failed or code in (replication.POWER_ON_OVERWRITES_DATA, replication.ONLY_REPLICAS_REMAIN)
 
 
 def _explains_node_fault(cause: Located, effect: Located) -> bool:
@@ -156,50 +160,14 @@ def _explains_node_fault(cause: Located, effect: Located) -> bool:
 
 def _outage_explains(cause: Located, effect: Located, cause_age: float) -> bool:
     code = effect.finding.code
-    if _follows_outage_of_its_node(effect.finding) and effect.is_about(cause.nodes):
+    if code.startswith(_AFTER_OUTAGE_OF_ITS_NODE) and effect.is_about(cause.nodes):
         return True
-    if cause.finding.code == quorum.QUORUM_LOST and _follows_lost_quorum(effect.finding):
+    if cause.finding.code == quorum.QUORUM_LOST and code.startswith(_AFTER_LOST_QUORUM):
         return True
     if code in (ha.NO_CRM_MASTER, ha.CRM_COMMANDS_NOT_PROCESSED, quorum.RING_IDS_DIFFER):
         # These are normal while the remaining nodes take over.
         return cause_age < _FAILOVER_SECONDS
-    return _follows_any_outage(code)
-
-
-def _follows_outage_of_its_node(finding: Finding) -> bool:
-    area = _area_of(finding.code)
-    if area in (
-        _Area.HA,
-        _Area.PMXCFS,
-        _Area.REPLICATION,
-        _Area.QDEVICE,
-        _Area.LINKS,
-        _Area.CEPH,
-        _Area.SERVICES,
-        _Area.SNAPSHOTS,
-    ):
-        return True
-    if area == _Area.GUESTS and _is_warning_code(finding.code):
-        return True
-    if finding.code in (certificates.CERTIFICATE_MISSING, certificates.NO_CERTIFICATE_SERVED):
-        return True
-    return finding.code in (*_UNREAD, STORAGE_NOT_ONLINE, health.NTP_NOT_SYNCHRONIZED)
-
-
-def _follows_lost_quorum(finding: Finding) -> bool:
-    area = _area_of(finding.code)
-    if area in (_Area.HA, _Area.REPLICATION, _Area.QDEVICE):
-        return True
-    if area == _Area.PMXCFS and _is_warning_code(finding.code):
-        return True
-    return finding.code in (*_UNREAD, guests.GUEST_CONFS_DIFFER, ceph.NO_MONITOR_QUORUM)
-
-
-def _follows_any_outage(code: str) -> bool:
-    """Check for a finding that the outage of one node causes on other nodes, or for the whole cluster."""
-    if code in _LESS_CAPACITY:
-        return True
-    return code in (ceph.OSDS_DOWN_WITH_NODE, guests.GUEST_CONFS_DIFFER, links.RETRANSMITS, BACKUP_RPO_UNKNOWN)
+    return code in _LESS_CAPACITY or code in _AFTER_ANY_OUTAGE
 
 
 def is_unknown_given(located: Located, present: Iterable[Located]) -> bool:
