@@ -20,7 +20,7 @@ from pvefleet.facts.advice_needs import CONFIRM_OWED_GUEST, FIND_OLD_VOLUMES, SA
 from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, SETTINGS_FILE, WAIVERS_FILE, Channel
 from pvefleet.facts.backup.backups import CACHED_BACKUP_LIST
 from pvefleet.features.agent.alerts.decision import Decision, after_delivery, decide
-from pvefleet.features.agent.alerts.outbox import Delivery, Outbox
+from pvefleet.features.agent.alerts.outbox import Outbox
 from pvefleet.features.agent.alerts.settings import AlertSettings, load_settings
 from pvefleet.features.agent.alerts.shared_state import Message, read_shared_state, share_metrics, write_shared_state
 from pvefleet.features.agent.alerts.snapshot import is_cluster_readable, side_of, take_snapshot
@@ -68,7 +68,7 @@ def send_due_alerts(fleet: Fleet) -> AgentReport:
         outbox.enqueue(decision.events if decision else ())
     finally:
         # Messages from earlier checks are retried even if this check has failed.
-        deliveries = list(outbox.flush())
+        channel_problems = list(outbox.flush())
     if decision is None:
         problems.append("cannot store the alert state on any node, so no new alert was sent")
     elif any(message.courier == fleet.origin_node for message in decision.state.in_flight):
@@ -77,10 +77,10 @@ def send_due_alerts(fleet: Fleet) -> AgentReport:
         if is_queued or not outbox.has_pending():
             _record_delivery(check, is_queued=is_queued)
     if decision and not outbox.has_pending() and is_cluster_readable(check.facts, fleet.origin_node):
-        deliveries.append(outbox.heartbeat())
+        channel_problems.append(outbox.heartbeat())
     if settings.prometheus_file:
-        deliveries.append(_write_metrics(check, settings, outbox))
-    problems += [delivery.problem for delivery in deliveries if delivery.problem]
+        channel_problems.append(_write_metrics(check, settings, outbox))
+    problems += filter(None, channel_problems)
     rows = [AgentRow(fleet.origin_node, AgentState.FAILED, problem) for problem in problems]
     if decision and not rows:
         firing = sum(entry.is_firing for entry in decision.state.tracked.values())
@@ -167,7 +167,7 @@ def _record_delivery(check: _Check, *, is_queued: bool) -> None:
             return
 
 
-def _write_metrics(check: _Check, settings: AlertSettings, outbox: Outbox) -> Delivery:
+def _write_metrics(check: _Check, settings: AlertSettings, outbox: Outbox) -> str:
     if others := [name for name in check.side if name != check.fleet.origin_node]:
         share_metrics(check.fleet, others, metrics_text(check.facts, check.report))
     try:

@@ -1,7 +1,8 @@
 """The agent's outbox on a node: queue alerts on disk, deliver them in order, and retry with backoff.
 
 Each channel has a directory with one file per message, a ``.status`` file, and a ``.retry`` file with the time of the
-next attempt. Delivery is at least once. No method raises for a failed delivery or an unwritable disk.
+next attempt. Delivery is at least once. No method raises for a failed delivery or an unwritable disk. It returns a
+*problem* instead: one line without secrets, which is empty on success.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
@@ -51,16 +52,6 @@ retry_is_due() {{
 """A shell function that succeeds if :meth:`Outbox.flush` has work. It needs ``$now``, and starts no process."""
 
 
-@dataclass(frozen=True, slots=True)
-class Delivery:
-    """What one call achieved on one channel. *problem* is one line without secrets, or empty."""
-
-    channel: Channel
-    delivered: int = 0
-    pending: int = 0
-    problem: str = ""
-
-
 class Outbox:
     """The queues and delivery status of the local node. *clock* returns seconds since the epoch."""
 
@@ -83,28 +74,28 @@ class Outbox:
         """Check whether any message is waiting for delivery."""
         return any(self._queue(channel) or self._unstored[channel] for channel in self._channels)
 
-    def flush(self, *, ignore_backoff: bool = False) -> tuple[Delivery, ...]:
+    def flush(self, *, ignore_backoff: bool = False) -> tuple[str, ...]:
         """Deliver the queues in parallel, each until its first failure. Takes at most 15 s plus one attempt."""
         with ThreadPoolExecutor(len(_QUEUED)) as pool:
             return tuple(pool.map(lambda channel: self._flush(channel, ignore_backoff), self._channels))
 
-    def heartbeat(self) -> Delivery:
+    def heartbeat(self) -> str:
         """Request the heartbeat URL, if there is one. It is never queued: a late heartbeat would hide an outage."""
         if (target := self._settings.heartbeat) is None:
-            return Delivery(Channel.HEARTBEAT)
+            return ""
         attempt = send_http(target, None)
         if attempt.error:
             attempt = send_http(target, None)
         return self.record(Channel.HEARTBEAT, attempt.error)
 
-    def record(self, channel: Channel, error: str = "") -> Delivery:
+    def record(self, channel: Channel, error: str = "") -> str:
         """Record the result of an attempt, such as writing the Prometheus file, for ``cluster.check``."""
         now, status = int(self._clock()), self.status(channel)
         if error:
             self._save(channel, replace(status, failed_at=now, failures=status.failures + 1, error=error))
         else:
             self._save(channel, replace(status, delivered_at=now, failures=0, error="", rejections=0))
-        return Delivery(channel, int(not error), problem=self._problem(channel, error))
+        return self._problem(channel, error)
 
     def record_test(self, channel: Channel, error: str) -> str:
         """Record the result of a test; a success resets the count of dropped alerts. Return any disk error."""
@@ -135,8 +126,8 @@ class Outbox:
         assert settings.command is not None
         return run_hook(settings.command, document)
 
-    def _flush(self, channel: Channel, ignore_backoff: bool) -> Delivery:
-        unstored, delivered, error = self._unstored[channel], 0, ""
+    def _flush(self, channel: Channel, ignore_backoff: bool) -> str:
+        unstored, error = self._unstored[channel], ""
         deadline = time.monotonic() + _FLUSH_SECONDS
         with self._exclusive(channel) as acquired:
             due = acquired and (ignore_backoff or bool(unstored) or self._is_due(channel))
@@ -149,14 +140,12 @@ class Outbox:
                     if not self._record_failure(channel, attempt):
                         break
                 else:
-                    delivered += 1
                     self.record(channel)
                 if not queue:
                     del unstored[0]
                 elif not self._remove(channel, queue[0]):
                     break
-        pending = len(self._queue(channel)) + len(unstored)
-        return Delivery(channel, delivered, pending, self._problem(channel, error))
+        return self._problem(channel, error)
 
     def _record_failure(self, channel: Channel, attempt: Attempt) -> bool:
         """Record a failed attempt and schedule the next one. Return whether the message is dropped."""
@@ -227,19 +216,12 @@ class Outbox:
         acquired = True
         with ExitStack() as stack:
             try:
-                fcntl.flock(stack.enter_context(_opened(self._directory / channel)), fcntl.LOCK_EX | fcntl.LOCK_NB)
+                descriptor = os.open(self._directory / channel, os.O_RDONLY)
+                stack.callback(os.close, descriptor)
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except OSError as error:
                 acquired = not isinstance(error, BlockingIOError)
             yield acquired
-
-
-@contextmanager
-def _opened(directory: Path) -> Iterator[int]:
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)
 
 
 def _read_message(file: Path) -> dict[str, Any] | None:

@@ -94,8 +94,8 @@ def test_alerts_wait_in_the_outbox_while_postfix_is_stopped(root: Path) -> None:
     outbox = Outbox(AlertSettings(mail=TO_ROOT), lambda: 1, root)
     write(root, "usr/sbin/postfix", "exit 1")
     outbox.enqueue([EVENT])
-    (delivery,) = outbox.flush()
-    assert delivery.problem == "alert channel mail: Postfix is not running; run: systemctl restart postfix"
+    (problem,) = outbox.flush()
+    assert problem == "alert channel mail: Postfix is not running; run: systemctl restart postfix"
     assert outbox.has_pending()
 
     write(root, "usr/sbin/postfix", "exit 0")

@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.finding import Finding, Severity
-from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, Channel
+from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY
 from pvefleet.facts.agent.black_box import FOLDER
 from pvefleet.facts.sources import Answer, Answers
 from pvefleet.features.agent.alert_test_command import try_channels
 from pvefleet.features.agent.alerts import outbox as outbox_module
 from pvefleet.features.agent.alerts.event import AlertEvent, EventState
-from pvefleet.features.agent.alerts.outbox import RETRY_IS_DUE, Delivery, Outbox
+from pvefleet.features.agent.alerts.outbox import RETRY_IS_DUE, Outbox
 from pvefleet.features.agent.alerts.settings import AlertSettings, Hook, HttpTarget
 from pvefleet.features.agent.report import AlertTestReport
 from pvefleet.features.status.sources.alert_status import ALERT_STATUS, NodeAlerts, parse_alert_status
@@ -76,7 +76,7 @@ def test_queued_alerts_survive_a_webhook_outage_and_a_restart_and_arrive_once_in
     node.receiver.respond("503")
     node.outbox.enqueue(events(*"abcdefghij"))
     problem = "alert channel webhook: HTTP 503 Service Unavailable"
-    assert node.outbox.flush() == (Delivery(Channel.WEBHOOK, 0, 10, problem),)
+    assert node.outbox.flush() == (problem,)
     assert (node.polled().pending, node.polled().statuses["webhook"].failures) == ({"webhook": 10}, 1)
 
     node.outbox.enqueue(events("k"))
@@ -110,14 +110,16 @@ def test_setting_the_clock_back_does_not_postpone_the_retry_of_a_failed_alert_de
     node.now -= 3600
 
     assert node.timer_would_flush()
-    assert node.outbox.flush()[0].delivered == 1
+    assert node.outbox.flush() == ("",)
+    assert (node.received(), node.polled().pending) == (["a"], {"webhook": 0})
 
 
 def test_failing_alert_channel_does_not_delay_the_other_channel(node: Node) -> None:
     node.settings = replace(node.settings, command=Hook(("/bin/false",), HANG_TIMEOUT_SECONDS))
     node.outbox.enqueue(events("a"))
 
-    assert [(delivery.delivered, delivery.pending) for delivery in node.outbox.flush()] == [(1, 0), (0, 1)]
+    assert node.outbox.flush() == ("", "alert channel command: /bin/false exited with code 1")
+    assert (node.received(), node.polled().pending) == (["a"], {"webhook": 0, "command": 1})
 
 
 def test_full_alert_queue_drops_and_counts_its_oldest_alerts(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -156,17 +158,17 @@ def test_an_alert_is_sent_even_if_the_disk_cannot_be_written(node: Node) -> None
     outbox = node.outbox
     outbox.enqueue(events("a", "b"))
 
-    (delivery,) = outbox.flush()
+    (problem,) = outbox.flush()
 
     assert node.received() == ["a", "b"]
-    assert delivery.problem == f"alert channel webhook: cannot write to {node.directory}: Not a directory"
+    assert problem == f"alert channel webhook: cannot write to {node.directory}: Not a directory"
 
 
 def test_a_failed_heartbeat_is_tried_twice_and_never_queued(node: Node) -> None:
     node.settings = AlertSettings(heartbeat=HttpTarget(node.receiver.heartbeat_url, timeout=HANG_TIMEOUT_SECONDS))
     node.receiver.respond("404")
 
-    assert node.outbox.heartbeat().problem == "alert channel heartbeat: HTTP 404 Not Found"
+    assert node.outbox.heartbeat() == "alert channel heartbeat: HTTP 404 Not Found"
     assert (len(node.receiver.heartbeats()), node.outbox.has_pending()) == (2, False)
 
 
