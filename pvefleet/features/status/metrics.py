@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from datetime import datetime
 
 from pvefleet.core.finding import Finding
@@ -20,7 +19,6 @@ from pvefleet.features.replication.rows import job_rows
 from pvefleet.features.status.check_report import CheckReport
 from pvefleet.features.status.reports import node_rows
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.membership import Membership
 from pvefleet.model.network.links import link_rows
 from pvefleet.model.quorum.state import quorum_row
 
@@ -54,17 +52,11 @@ METRICS: Mapping[str, str] = {
 """The help text of each gauge, by its name without the prefix ``pvefleet_``, in the order of the output."""
 
 
-@dataclass(frozen=True, slots=True)
 class _Sample:
     """One value of a gauge; None if the value is unknown."""
 
-    metric: str
-    value: float | None
-    labels: tuple[tuple[str, str], ...]
-
-
-def _sample(metric: str, value: float | None, **labels: object) -> _Sample:
-    return _Sample(metric, value, tuple((name, str(label)) for name, label in labels.items()))
+    def __init__(self, metric: str, value: float | None, **labels: object) -> None:
+        self.metric, self.value, self.labels = metric, value, labels
 
 
 def metrics_text(facts: Cluster, report: CheckReport, *, previous: str = "") -> str:
@@ -74,16 +66,15 @@ def metrics_text(facts: Cluster, report: CheckReport, *, previous: str = "") -> 
     """
     cluster = _label("cluster", report.cluster or report.here or "unknown")
     taken_at = _timestamp(report.taken_at)
-    members = facts.membership
     samples = [
-        _sample("check_timestamp_seconds", taken_at),
-        _sample("check_success", report.nodes_read > 0),
-        _sample(_LAST_SUCCESS, taken_at if report.nodes_read else _last_success(previous, cluster)),
+        _Sample("check_timestamp_seconds", taken_at),
+        _Sample("check_success", report.nodes_read > 0),
+        _Sample(_LAST_SUCCESS, taken_at if report.nodes_read else _last_success(previous, cluster)),
         *_finding_samples("findings", report.findings),
         *_finding_samples("waived_findings", (waived.finding for waived in report.waived)),
-        *_quorum_samples(facts, members),
-        *_node_samples(facts, members),
-        *_link_samples(facts, members),
+        *_quorum_samples(facts),
+        *_node_samples(facts),
+        *_link_samples(facts),
         *_ha_samples(facts),
         *_replication_samples(facts),
         *_backup_samples(facts),
@@ -100,32 +91,33 @@ def _last_success(previous: str, cluster_label: str) -> int | None:
 def _finding_samples(metric: str, findings: Iterable[Finding]) -> Iterator[_Sample]:
     counts = Counter((finding.code, finding.severity) for finding in findings)
     for (code, severity), number in sorted(counts.items()):
-        yield _sample(metric, number, code=code, severity=severity)
+        yield _Sample(metric, number, code=code, severity=severity)
 
 
-def _quorum_samples(cluster: Cluster, members: Membership) -> Iterator[_Sample]:
-    quorum = quorum_row(cluster, members)
-    yield _sample("quorate", quorum.quorate)
-    yield _sample("votes", quorum.total)
-    yield _sample("expected_votes", quorum.expected)
-    yield _sample("quorum_votes", quorum.needed)
-    yield _sample("qdevice_votes", quorum.qdevice_votes)
+def _quorum_samples(cluster: Cluster) -> Iterator[_Sample]:
+    quorum = quorum_row(cluster, cluster.membership)
+    yield _Sample("quorate", quorum.quorate)
+    yield _Sample("votes", quorum.total)
+    yield _Sample("expected_votes", quorum.expected)
+    yield _Sample("quorum_votes", quorum.needed)
+    yield _Sample("qdevice_votes", quorum.qdevice_votes)
 
 
-def _node_samples(cluster: Cluster, members: Membership) -> Iterator[_Sample]:
+def _node_samples(cluster: Cluster) -> Iterator[_Sample]:
     responded = {node.name: node.responded for node in cluster.nodes}
+    main = cluster.membership.main
     for row in node_rows(cluster):
-        is_member = row.nodeid in members.main.members if members.main and row.nodeid is not None else None
-        yield _sample("node_reachable", responded.get(row.name), node=row.name)
-        yield _sample("node_member", is_member, node=row.name)
-        yield _sample("node_quorate", row.quorate, node=row.name)
-        yield _sample("node_state", 1, node=row.name, state=row.state)
+        is_member = row.nodeid in main.members if main and row.nodeid is not None else None
+        yield _Sample("node_reachable", responded.get(row.name), node=row.name)
+        yield _Sample("node_member", is_member, node=row.name)
+        yield _Sample("node_quorate", row.quorate, node=row.name)
+        yield _Sample("node_state", 1, node=row.name, state=row.state)
 
 
-def _link_samples(cluster: Cluster, members: Membership) -> Iterator[_Sample]:
-    for row in link_rows(cluster, members):
+def _link_samples(cluster: Cluster) -> Iterator[_Sample]:
+    for row in link_rows(cluster, cluster.membership):
         is_up = None if row.state is LinkState.UNKNOWN else row.state is LinkState.CONNECTED
-        yield _sample("link_up", is_up, link=row.link, source=row.source, target=row.target)
+        yield _Sample("link_up", is_up, link=row.link, source=row.source, target=row.target)
 
 
 def _ha_samples(cluster: Cluster) -> Iterator[_Sample]:
@@ -134,28 +126,28 @@ def _ha_samples(cluster: Cluster) -> Iterator[_Sample]:
     model = cluster.ha
     resources = service_rows(cluster, model, ())
     summary = summarize_ha(model, resources)
-    yield _sample("ha_state", 1, state=summary.state)
-    yield _sample("ha_manager_state", 1, state=summary.manager_state)
+    yield _Sample("ha_state", 1, state=summary.state)
+    yield _Sample("ha_manager_state", 1, state=summary.manager_state)
     for node, state in model.node_states.items():
-        yield _sample("ha_node_state", 1, node=node, state=state)
+        yield _Sample("ha_node_state", 1, node=node, state=state)
     for row in resources:
-        yield _sample("ha_resource_state", 1, resource=row.sid, state=row.state if summary.states else "unknown")
+        yield _Sample("ha_resource_state", 1, resource=row.sid, state=row.state if summary.states else "unknown")
 
 
 def _replication_samples(cluster: Cluster) -> Iterator[_Sample]:
     # Without replication.cfg, a guest's former node may report the same job with an older time. The newest row wins.
     rows = sorted(job_rows(cluster.replication), key=lambda row: _timestamp(row.last_sync) or 0)
     for (vmid, target), row in sorted({(row.guest, row.target): row for row in rows}.items()):
-        yield _sample("replication_state", 1, vmid=vmid, target=target, state=row.state)
-        yield _sample("replica_timestamp_seconds", _timestamp(row.last_sync), vmid=vmid, target=target)
+        yield _Sample("replication_state", 1, vmid=vmid, target=target, state=row.state)
+        yield _Sample("replica_timestamp_seconds", _timestamp(row.last_sync), vmid=vmid, target=target)
 
 
 def _backup_samples(cluster: Cluster) -> Iterator[_Sample]:
     if not cluster.was_polled(lambda node: node.config_files):
         return
     for vmid, backup in sorted(backup_times(cluster).items()):
-        yield _sample("backup_state", 1, vmid=vmid, state=backup.state)
-        yield _sample("backup_timestamp_seconds", backup.taken, vmid=vmid)
+        yield _Sample("backup_state", 1, vmid=vmid, state=backup.state)
+        yield _Sample("backup_timestamp_seconds", backup.taken, vmid=vmid)
 
 
 def _timestamp(iso_time: str | None) -> int | None:
@@ -171,7 +163,7 @@ def _lines(samples: Iterable[_Sample], cluster_label: str) -> Iterator[str]:
     series: dict[str, dict[str, int]] = {metric: {} for metric in METRICS}
     for sample in samples:
         if sample.value is not None:
-            labels = ",".join((cluster_label, *(_label(name, value) for name, value in sample.labels)))
+            labels = ",".join((cluster_label, *(_label(name, str(value)) for name, value in sample.labels.items())))
             series[sample.metric].setdefault(labels, int(sample.value))
     for metric, values in series.items():
         if values:

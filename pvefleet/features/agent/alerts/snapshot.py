@@ -22,7 +22,6 @@ from pvefleet.features.status.check_report import CheckReport
 from pvefleet.features.status.check_sources import AREAS
 from pvefleet.model.ceph.health import osd_hosts
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.membership import in_no_cluster
 from pvefleet.model.node import ClusterNode
 
 _BOOT_SECONDS = 120.0
@@ -135,7 +134,7 @@ def is_cluster_readable(cluster: Cluster, observer: str) -> bool:
     """Check that *observer* is on the quorate side and has read most of its members. A heartbeat requires this."""
     main = cluster.membership.main
     if main is None:
-        return len(cluster.nodes) == 1 and in_no_cluster(cluster.nodes[0])
+        return cluster.is_standalone
     return main.quorate and main.viewers[0] in side_of(cluster, observer) and 2 * len(main.viewers) > len(main.members)
 
 

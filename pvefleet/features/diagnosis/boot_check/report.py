@@ -66,11 +66,9 @@ class BootRow:
 class BootCheckReport(ClusterReport):
     """The known obstacles to the next boot of the selected nodes."""
 
-    nodes: tuple[BootRow, ...]
+    scope = "the boot configuration"
 
-    @property
-    def scope(self) -> str:
-        return "the boot configuration"
+    nodes: tuple[BootRow, ...]
 
 
 _RESULTS = {Severity.CRITICAL: BootResult.FAILURE, Severity.WARNING: BootResult.RISK, Severity.INFO: BootResult.NOTE}

@@ -35,6 +35,7 @@ class _NodeChecks:
 
     def __init__(self, cluster: Cluster, network: NodeNetwork) -> None:
         self.facts, self.network, self.name = cluster, network, network.node.name
+        self.node = cluster.node(self.name)
         self.active = network.config.stack(*network.config.auto)
         isolation = isolated_nodes(cluster).get(self.name)
         self.reported_addresses = set(isolation.addresses if isolation else ())
@@ -73,7 +74,8 @@ class _NodeChecks:
         network, dependents = self.network, self._dependents(owner)
         has_failed = network.uplink(owner).works is False
         addressed, guests = [name for name in dependents if network.has_address(name)], self._guests_on(dependents)
-        is_used = bool(addressed or guests) or not self._are_guests_known()
+        are_guests_known = self.node.guest_processes.is_read and self.node.config_files.is_read
+        is_used = bool(addressed or guests) or not are_guests_known
         is_bond = not network.config.words(owner, "bridge-ports", "ovs-ports")
         # An empty socket is ordinary on a spare bridge, and on a bridge that serves as a switch.
         if not (is_used and (has_failed or is_bond)):
@@ -121,12 +123,8 @@ class _NodeChecks:
         """Return *name* and the interfaces above it."""
         return [name, *(upper for upper in self.active if name in self.network.config.stack(upper)[1:])]
 
-    def _are_guests_known(self) -> bool:
-        node = self.facts.node(self.name)
-        return node.guest_processes.is_read and node.config_files.is_read
-
     def _guests_on(self, bridges: Sequence[str]) -> list[int]:
-        return _guests_on(self.facts, self.facts.node(self.name), bridges)
+        return _guests_on(self.facts, self.node, bridges)
 
 
 def _guests_on(cluster: Cluster, node: ClusterNode, bridges: Sequence[str]) -> list[int]:

@@ -51,8 +51,9 @@ class KernelFault:
 
     @property
     def vmid(self) -> int | None:
-        """The guest that the killed process belonged to."""
-        return vmid_of_cgroup(self.cgroup)
+        """The guest that the killed process belonged to, by a cgroup such as ``/qemu.slice/100.scope``."""
+        match = _GUEST_CGROUP.match(self.cgroup)
+        return int(match[1] or match[2]) if match else None
 
 
 KEYWORDS = (
@@ -124,9 +125,3 @@ def classify(message: str) -> KernelFault | None:
             pid = int(named["pid"]) if named["pid"] else None
             return KernelFault(fault, message, named["name"], pid, named["cgroup"], named["limit"])
     return None
-
-
-def vmid_of_cgroup(cgroup: str) -> int | None:
-    """Return the guest that a control group such as ``/qemu.slice/100.scope`` or ``/lxc/101/ns`` belongs to."""
-    match = _GUEST_CGROUP.match(cgroup)
-    return int(match[1] or match[2]) if match else None
