@@ -104,7 +104,8 @@ class _Investigator:
         of_peers = [sources.BOOTS, sources.MEMBERSHIPS, sources.OPERATIONS]
         self._read("boots", own, lambda _peer: of_peers if node.responded else [*of_peers, sources.CLUSTER_LOG])
         pstore = self._parse(node.name, sources.PSTORE, "pstore", partial(sources.parse_pstore, node=node.name))
-        power, bmc_log, bmc_shift = self._remote_bmc(bmc) if bmc else self._local_bmc()
+        power = bmc.power if bmc else Power.UNKNOWN
+        bmc_log, bmc_shift = self._remote_bmc(bmc) if bmc else self._local_bmc()
         bmc_records = [
             interpret(event, node=node.name, shift=bmc_shift)
             for event in sorted(bmc_log.events if bmc_log else (), key=lambda event: event.at)
@@ -166,11 +167,10 @@ class _Investigator:
             parser = partial(sources.parse_cluster_log, node=peer, pve_name=node.pve_name)
             operations += self._parse(peer, sources.CLUSTER_LOG, "the cluster log", parser) or ()
         operations.sort(key=lambda event: event.when)
-        records = guests.black_box_records(self._facts, node)
+        records = guests.black_box_events(self._facts, node)
         completed = []
         for bare in outages:
-            start = bare.boot.first_entry - bare.shift if bare.boot else 0.0
-            seen = [guests.black_box_event(*pair, node.name) for pair in records if start <= pair[1].at < bare.until]
+            seen = [event for event in records if bare.started <= event.when < bare.until]
             outage = replace(
                 bare,
                 departure=find_departure(logs, nodeid, bare),
@@ -201,7 +201,7 @@ class _Investigator:
             return {
                 outage.number: sources.peer_source(
                     outage.number,
-                    max(outage.ended - _PEER_SECONDS, _boot_start(outage)) + shift,
+                    max(outage.ended - _PEER_SECONDS, outage.started) + shift,
                     min(outage.ended + _PEER_SECONDS, outage.until + 30) + shift,
                 )
                 for outage in outages
@@ -241,26 +241,25 @@ class _Investigator:
             completed.append(replace(outage, requests=(*api, *sessions_opened)))
         return completed
 
-    def _remote_bmc(self, answer: BmcAnswer) -> tuple[Power, BmcLog | None, float]:
-        """Return the power state of an unreachable node, the BMC's log, and the BMC's clock minus the local clock."""
-        power, log = answer.power, answer.log
+    def _remote_bmc(self, answer: BmcAnswer) -> tuple[BmcLog | None, float]:
+        """Return the BMC's log, and the BMC's clock minus the local clock."""
         if answer.error:
             self._unread[answer.error] = None
-            return power, None, 0.0
-        if log is None:
+            return None, 0.0
+        if answer.log is None:
             self._notes.append(f"the BMC of {self._node.name} provides no event log")
-            return power, None, 0.0
-        if not log.is_complete:
+            return None, 0.0
+        if not answer.log.is_complete:
             self._unread[f"the newest events in the BMC of {self._node.name}: its log is too long"] = None
-        return power, log, self._bmc_shift(log, self._inquiry.now)
+        return answer.log, self._bmc_shift(answer.log, self._inquiry.now)
 
-    def _local_bmc(self) -> tuple[Power, BmcLog | None, float]:
+    def _local_bmc(self) -> tuple[BmcLog | None, float]:
         name = self._node.name
         answer = self._parse(name, sources.LOCAL_BMC, "the BMC's event log", sources.parse_local_bmc, optional=True)
         if answer is None:
-            return Power.UNKNOWN, None, 0.0
+            return None, 0.0
         log, node_time = answer
-        return Power.UNKNOWN, log, self._bmc_shift(log, node_time - self._shifts[name])
+        return log, self._bmc_shift(log, node_time - self._shifts[name])
 
     def _bmc_shift(self, log: BmcLog, now: float) -> float:
         if log.clock is None:
@@ -327,17 +326,13 @@ def _has_black_box(cluster: Cluster) -> bool | None:
     return False if any(node.agent_lookup and not node.agent_lookup.problem for node in cluster.nodes) else None
 
 
-def _boot_start(outage: Outage) -> float:
-    return outage.boot.first_entry - outage.shift if outage.boot else 0.0
-
-
 def _earliest_cause(outage: Outage) -> float:
     """Return the time from which a BMC event can be about this outage, and not about the one before."""
-    return max(outage.since - 60, _boot_start(outage))
+    return max(outage.since - 60, outage.started)
 
 
 def _is_crash_of(outage: Outage, record: Event) -> bool:
-    return max((outage.last_entry or outage.since) - 60, _boot_start(outage)) <= record.when <= outage.until
+    return max((outage.last_entry or outage.since) - 60, outage.started) <= record.when <= outage.until
 
 
 def _clock_note(owner: str, offset: float) -> str:

@@ -98,7 +98,8 @@ def _quorum_loss_reason(outage: Outage, journal: Sequence[Event]) -> _Reason:
     nic = [event for event, _ in kernel_faults(recent, Fault.NIC_HANG)]
     if nic:
         return "a network card hung", nic[:1]
-    carrier = [event for event in matching(recent, "(?i)link (is )?down", "kernel") if _is_physical(event)]
+    link_losses = matching(recent, "(?i)link (is )?down", "kernel")
+    carrier = [event for event in link_losses if not _GUEST_INTERFACE.search(event.message)]
     links = {(int(match[1]), match[2]): event for event in journal if (match := _LINK.search(event.message))}
     down = {key: event for key, event in links.items() if event.message.endswith("down")}
     if down:
@@ -113,10 +114,6 @@ def _quorum_loss_reason(outage: Outage, journal: Sequence[Event]) -> _Reason:
     if left := matching(recent, "Members.* left:", "corosync"):
         return "other nodes left the cluster", left[-2:]
     return "corosync logged no reason", []
-
-
-def _is_physical(event: Event) -> bool:
-    return not _GUEST_INTERFACE.search(event.message)
 
 
 def _reason_with_quorum(journal: Sequence[Event], expiry: Event) -> _Reason:
@@ -145,9 +142,8 @@ def _peer_details(outage: Outage, loss: Event) -> list[str]:
     period = [event for event in outage.peers if abs(event.when - loss.when) <= 60]
     lost = sorted({node for event in matching(period, "non-primary") for node in event.nodes})
     kept = sorted({node for event in matching(period, "new membership") for node in event.nodes} - set(lost))
-    details = []
     if lost:
-        details.append(f"{listed(lost)} lost quorum too, so check what the nodes share, such as a switch")
-    elif kept:
-        details.append(f"{listed(kept)} logged no quorum loss, so check the network connection of {outage.node}")
-    return details
+        return [f"{listed(lost)} lost quorum too, so check what the nodes share, such as a switch"]
+    if kept:
+        return [f"{listed(kept)} logged no quorum loss, so check the network connection of {outage.node}"]
+    return []

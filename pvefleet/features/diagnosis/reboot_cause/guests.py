@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from pvefleet.core.formatting import listed
 from pvefleet.facts.agent.black_box import RunningGuests
 from pvefleet.features.diagnosis.reboot_cause.report import Event, MissingGuest, Origin
@@ -11,21 +13,20 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
 
 
-def black_box_records(cluster: Cluster, node: ClusterNode) -> list[tuple[str, RunningGuests]]:
-    """Return the records of *node*, each with the node that holds it, oldest first."""
-    records = [
-        (holder, record)
-        for holder, summary in cluster.black_box_summaries(node)
-        for record in (summary.before_boot, summary.running)
-        if record
-    ]
-    return sorted(records, key=lambda pair: pair[1].at)
+def _records(cluster: Cluster, node: ClusterNode) -> Iterator[tuple[str, RunningGuests]]:
+    """Yield the records of *node*, each with the node that holds it."""
+    for holder, summary in cluster.black_box_summaries(node):
+        yield from ((holder, record) for record in (summary.before_boot, summary.running) if record)
 
 
-def black_box_event(holder: str, record: RunningGuests, node: str) -> Event:
-    """Return a record as an event of the timeline."""
-    running = listed([vmid for vmid, _ in record.guests]) or "none"
-    return Event(record.at, Origin.BLACK_BOX, (holder,), "", f"last record of {node}; running guests: {running}")
+def black_box_events(cluster: Cluster, node: ClusterNode) -> list[Event]:
+    """Return the records of *node* as events of the timeline, oldest first."""
+    events = []
+    for holder, record in _records(cluster, node):
+        running = listed([vmid for vmid, _ in record.guests]) or "none"
+        message = f"last record of {node.name}; running guests: {running}"
+        events.append(Event(record.at, Origin.BLACK_BOX, (holder,), "", message))
+    return sorted(events, key=lambda event: event.when)
 
 
 def missing_guests(cluster: Cluster, node: ClusterNode) -> tuple[tuple[MissingGuest, ...] | None, str]:
@@ -39,7 +40,7 @@ def missing_guests(cluster: Cluster, node: ClusterNode) -> tuple[tuple[MissingGu
     if not inventory.guests:
         return (), ""
     choice = choose_guests(cluster, ALL_GUESTS, ())
-    recorded = {vmid for _, record in black_box_records(cluster, node) for vmid, _ in record.guests}
+    recorded = {vmid for _, record in _records(cluster, node) for vmid, _ in record.guests}
     own = [guest for guest in inventory.guests if guest.node == node.name or guest.vmid in recorded]
     if node.name in choice.unknown:
         return None, f"{node.name}: {choice.unknown[node.name]}"

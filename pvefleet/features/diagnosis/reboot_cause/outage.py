@@ -79,6 +79,11 @@ class Outage:
     names: Mapping[int, str] = field(default_factory=dict)
 
     @property
+    def started(self) -> float:
+        """The time of the first journal entry; 0 if it is unknown."""
+        return self.boot.first_entry - self.shift if self.boot else 0.0
+
+    @property
     def last_entry(self) -> float | None:
         """The time of the last journal entry."""
         return self.boot.last_entry - self.shift if self.boot else None
@@ -160,9 +165,8 @@ def last_joined(logs: Iterable[Sequence[Event]], nodeid: int, *, before: float) 
 def find_departure(logs: Sequence[Sequence[Event]], nodeid: int, outage: Outage) -> Departure | None:
     """Return when the last peer lost the node for *outage*, from each peer's membership messages."""
     earliest = last_joined(logs, nodeid, before=outage.until) or 0.0
-    if outage.boot:
-        first_entry, last_entry = outage.boot.first_entry - outage.shift, outage.boot.last_entry - outage.shift
-        earliest = max(earliest, first_entry, last_entry - _SHUTDOWN_SECONDS)
+    if outage.last_entry is not None:
+        earliest = max(earliest, outage.started, outage.last_entry - _SHUTDOWN_SECONDS)
     departures = []
     for log in logs:
         period = [event for event in log if earliest < event.when <= outage.until + _NOTICED_SECONDS]

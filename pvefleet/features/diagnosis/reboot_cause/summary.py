@@ -107,7 +107,7 @@ def _ended_boot(outage: Outage, recorders: Recorders) -> EndedBoot:
     return EndedBoot(
         number=outage.number,
         boot_id=boot.id if boot else "",
-        started=boot.first_entry - outage.shift if boot else None,
+        started=outage.started if boot else None,
         ended=outage.ended,
         back_at=outage.back_at,
         verdict=verdict,
