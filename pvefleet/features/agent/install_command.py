@@ -57,11 +57,6 @@ _PYTHON = (3, 11)
 InstallState = Mapping[str, str]
 """The output of :data:`installation.INSPECT` for one node, keyed by the first word of each line."""
 
-INSPECT_ALERTS = f"""\
-[ ! -s {CHANNELS_FILE} ] || echo "alerts $(cat {CHANNELS_FILE})"
-"""
-"""Prints the node's alert channels, in the format of :data:`installation.INSPECT`."""
-
 # printf is built into the shell, so the content is never an argument of a process.
 _PUT = """\
 set -eu
@@ -115,14 +110,14 @@ def uninstall(fleet: Fleet, *, plan: bool, yes: bool) -> AgentReport:
     installations = _inspect_nodes(fleet)
     rows = tuple(_plan_removal(entry.name, installations[entry.name]) for entry in fleet.targets)
     report = AgentReport(fleet.cluster, "remove the agent", rows)
-    if not (names := _confirm_nodes(fleet, report, plan=plan, yes=yes)):
-        return _with_results(report, (), TaskCall("node.uninstall"))
-    return _with_results(report, run_on_nodes(fleet, names, _remove, _SECONDS), TaskCall("node.uninstall"))
+    names = _confirm_nodes(fleet, report, plan=plan, yes=yes)
+    removed = run_on_nodes(fleet, names, _remove, _SECONDS) if names else ()
+    return _with_results(report, removed, TaskCall("node.uninstall"))
 
 
 def _inspect_nodes(fleet: Fleet) -> dict[str, InstallState]:
     def inspect(node: Node) -> InstallState:
-        result = run_script(node, installation.INSPECT + INSPECT_ALERTS, timeout=_SECONDS)
+        result = run_script(node, installation.INSPECT, timeout=_SECONDS)
         return dict(line.partition(" ")[::2] for line in result.text.splitlines())
 
     outcomes = fleet.fan_out(inspect, nodes=fleet.nodes, seconds=_SECONDS)

@@ -10,7 +10,7 @@ import shlex
 
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine.guard import BASE
-from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, REMOVE_METRICS, SETTINGS_FILE
+from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, CHANNELS_FILE, REMOVE_METRICS, SETTINGS_FILE
 from pvefleet.facts.agent.black_box import CHANGE_RECORD, FOLDER, KEY_COMMENT_PREFIX, UNIT
 from pvefleet.facts.host.health import TEST_CONF
 from pvefleet.facts.runs.last_shutdown import MARKER_FILE, StartState
@@ -99,6 +99,7 @@ command -v pvecm >/dev/null || {{ echo "refused this host is not a Proxmox VE no
 [ ! -s /root/.ssh/id_rsa.pub ] || echo "key $(cut -d ' ' -f 1,2 /root/.ssh/id_rsa.pub)"
 if [ -e {FOLDER} ] || [ -e {PROGRAM} ] || [ -e {_UNITS}/{UNIT}.timer ] || [ -e {ALERTS_DIRECTORY} ]
 then echo traces; fi
+[ ! -s {CHANNELS_FILE} ] || echo "alerts $(cat {CHANNELS_FILE})"
 """
 
 _FILES = {f"{_UNITS}/{UNIT}.service": _SERVICE, f"{_UNITS}/{UNIT}.timer": _TIMER, f"{FOLDER}/if-due": IF_DUE}

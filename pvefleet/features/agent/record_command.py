@@ -29,20 +29,15 @@ from pvefleet.model.nodes.overload import is_unread_due_to_load
 
 _SECONDS = 30.0
 _RETRY_PARALLEL = 2
-_CALL = """
+_EXIT_ON_ERROR = """
 import sys
 try:
-    keep(Path(sys.argv[1]), sys.stdin.buffer.read())
+    {}
 except (OSError, ValueError) as error:
     sys.exit(getattr(error, "strerror", None) or str(error))
 """
-_SCAN_CALL = """
-import sys
-try:
-    record_items(Path("/"), time.time(), is_healthy=bool(sys.argv[1]))
-except (OSError, ValueError) as error:
-    sys.exit(getattr(error, "strerror", None) or str(error))
-"""
+_CALL = _EXIT_ON_ERROR.format("keep(Path(sys.argv[1]), sys.stdin.buffer.read())")
+_SCAN_CALL = _EXIT_ON_ERROR.format('record_items(Path("/"), time.time(), is_healthy=bool(sys.argv[1]))')
 
 
 def record_black_boxes(fleet: Fleet) -> AgentReport:
@@ -64,7 +59,7 @@ def record_black_boxes(fleet: Fleet) -> AgentReport:
     summaries = {summary.node: summary.line for summary in black_box_content.node_summaries(cluster)}
     is_healthy = _is_healthy(polled_fleet, cluster)
     metadata = {"sha256": hashlib.sha256(packed).hexdigest(), "last_seen": summaries, "is_healthy": is_healthy}
-    shared_files = _contacts(fleet, cluster)
+    shared_files = _contacts(fleet, cluster, keepers)
     turns = black_box_content.writing_order(keepers, fleet.origin_node)
     unreached = " ".join(map(str, black_box_content.absent_nodes_ahead(cluster)))
     argv = ("python3", "-ISB", "-c", python_program(black_box_on_node.__name__, _CALL), FOLDER)
@@ -141,18 +136,11 @@ def failure_reason(result: CommandResult) -> str:
     return result.error_text.strip().rpartition("\n")[2] or f"exit status {result.exit}"
 
 
-def _contacts(fleet: Fleet, facts: Cluster) -> dict[str, str]:
+def _contacts(fleet: Fleet, cluster: Cluster, keepers: Sequence[str]) -> dict[str, str]:
     """Return the name and content of the file with the members' addresses and host keys. Prefer a quorate source."""
-    members = {node.name: node.members.value.cluster for node in facts.responding_nodes if node.members.or_none}
-    quorate_by_node = {
-        name: cluster.quorate
-        for name, cluster in members.items()
-        if cluster and name in black_box_content.black_box_nodes(facts)
-    }
-    source_node = max(
-        (node for node in fleet.nodes if node.name in quorate_by_node),
-        key=lambda node: quorate_by_node[node.name],
-        default=None,
-    )
-    contacts = peers.read_contacts(source_node, fleet.environment.nonce()) if source_node else {}
+    members = cluster.answers(lambda node: node.members)
+    is_quorate = {name: view.cluster.quorate for name, view in members.items() if view.cluster and name in keepers}
+    sources = (node for node in fleet.nodes if node.name in is_quorate)
+    source = max(sources, key=lambda node: is_quorate[node.name], default=None)
+    contacts = peers.read_contacts(source, fleet.environment.nonce()) if source else {}
     return {PEERS.rpartition("/")[2]: peers.serialize_contacts(contacts)} if contacts else {}
