@@ -37,7 +37,6 @@ from pvefleet.core.advice import Hint, pvefleet_step, suggest
 from pvefleet.core.errors import NotUnderstood, Refused, UsageError
 from pvefleet.core.fingerprint import ClusterMatch
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.remote_files import run_script
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import guard, journal_copies, quorum_gains, run_report, runs, stopped_runs
 from pvefleet.engine.acceptance import assess_risks, require_valid_accepts
@@ -55,7 +54,6 @@ from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.runs.held_run import rescuing_run
 
 _Result = RunReport | RunNoteReport | PlanReport
-_PAUSE_TIMEOUT = 10.0
 LIST_RUNS = pvefleet_step("list the runs", TaskCall("run.list"))
 
 
@@ -168,16 +166,10 @@ def pause_run(fleet: Fleet, run: str) -> RunNoteReport:
         raise _already_closed_error(known)
     run = known.header.id
     nodes = [context.nodes[name] for name in known.header.nodes if name in context.nodes]
-    outcomes = context.on_nodes(
-        lambda node: run_script(node, guard.PAUSE, run, timeout=_PAUSE_TIMEOUT).exit, nodes, _PAUSE_TIMEOUT
-    )
-    notified = tuple(outcome.node for outcome in outcomes if outcome.value == 0)
-    return RunNoteReport(
-        run,
-        "pause requested; the run will stop before its next step",
-        notified,
-        tuple(outcome.node for outcome in outcomes if outcome.value != 0),
-    )
+    outcomes = context.run_script(nodes, guard.PAUSE, run)
+    notified = tuple(outcome.node for outcome in outcomes if outcome.value and outcome.value.exit == 0)
+    missed = tuple(node.name for node in nodes if node.name not in notified)
+    return RunNoteReport(run, "pause requested; the run will stop before its next step", notified, missed)
 
 
 def resume_run(fleet: Fleet, run: str, options: ChangeOptions, commands: ChildCommands | None = None) -> _Result:

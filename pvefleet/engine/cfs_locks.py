@@ -12,7 +12,6 @@ import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from pvefleet.core.remote_files import run_script
 from pvefleet.engine.comment_commands import native_argv
 from pvefleet.engine.guard import SET_ENVIRONMENT
 from pvefleet.engine.run_context import RunContext
@@ -23,8 +22,6 @@ COROSYNC_CONF = "file-corosync_conf"
 _EXPIRY = 120
 _TIMEOUT = _EXPIRY + 15.0
 _POLL_INTERVAL = 2.0
-_PROBE_TIMEOUT = 10.0
-
 _TIMEOUT_ERROR = "got lock request timeout"
 _ONE_WRITE_PROGRAMS = frozenset({"ha-manager", "pvesr"})
 """Programs that change nothing unless they get their lock."""
@@ -115,9 +112,6 @@ class LockWaiter:
 
     def _probe(self, nodes: Sequence[str], patterns: Sequence[str]) -> set[str]:
         """Return the locks that are seen to be held, and ask pmxcfs to remove the expired locks."""
-        outcomes = self.context.on_nodes(
-            lambda node: run_script(node, _PROBE, *patterns, timeout=_PROBE_TIMEOUT).text,
-            [self.context.nodes[name] for name in nodes],
-            _PROBE_TIMEOUT,
-        )
-        return {name for outcome in outcomes for name in (outcome.value or "").split()} - self._unexpired_locks
+        outcomes = self.context.run_script([self.context.nodes[name] for name in nodes], _PROBE, *patterns)
+        held = {name for outcome in outcomes if outcome.value for name in outcome.value.text.split()}
+        return held - self._unexpired_locks

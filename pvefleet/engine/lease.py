@@ -157,17 +157,15 @@ def unwritable_error(node: str, failure: str, result: CommandResult) -> NodeUnfi
 
 
 def _take_cluster_lock(lease: Lease, node: Node) -> None:
+    failure = f"cannot acquire the cluster-wide lock in /etc/pve on {node.name}"
     try:
         result = run_script(node, guard.TAKE_CLUSTER_LOCK, *lease.arguments(), timeout=REQUEST_TIMEOUT)
     except NodeError as error:
-        why = f"cannot acquire the cluster-wide lock in /etc/pve on {node.name}: {error.message}"
-        raise NodeUnfit(node.name, why, hint=error.advice) from error
+        raise NodeUnfit(node.name, f"{failure}: {error.message}", hint=error.advice) from error
     if result.exit == GuardStatus.HELD:
         raise _held_error(node, result.text.strip(), "")
     if result.exit != GuardStatus.OK:
-        raise NodeUnfit(
-            node.name, f"cannot acquire the cluster-wide lock in /etc/pve on {node.name}: {_last_line(result)}"
-        )
+        raise NodeUnfit(node.name, f"{failure}: {_last_line(result)}")
 
 
 def _held_error(node: Node, run: str, owner: str) -> NotNow:
@@ -187,13 +185,11 @@ def _foreign_lease_error(node: Node, run: str, owner: str, judgement: ClusterCom
 
 def release(lease: Lease, nodes: Sequence[Node], on_nodes: OnNodes) -> tuple[str, ...]:
     """Release the lease on *nodes*, and return the nodes where that failed. ``run.clean`` can release it later."""
-
-    def give_up(node: Node) -> bool:
-        return (
-            run_script(node, guard.RELEASE, *lease.arguments(), timeout=LOCK_TIMEOUT + _TIMEOUT).exit == GuardStatus.OK
-        )
-
-    return tuple(outcome.node for outcome in on_nodes(give_up, nodes, LOCK_TIMEOUT + _TIMEOUT) if not outcome.value)
+    timeout = LOCK_TIMEOUT + _TIMEOUT
+    outcomes = on_nodes(
+        lambda node: run_script(node, guard.RELEASE, *lease.arguments(), timeout=timeout), nodes, timeout
+    )
+    return tuple(outcome.node for outcome in outcomes if outcome.value is None or outcome.value.exit != GuardStatus.OK)
 
 
 def _last_line(result: CommandResult) -> str:

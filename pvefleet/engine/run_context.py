@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
 from pvefleet.core.inventory import POLL_SECONDS
-from pvefleet.core.node import Node, Outcome
+from pvefleet.core.node import CommandResult, Node, Outcome
+from pvefleet.core.remote_files import run_script
 from pvefleet.engine.reports.runs import RunEvent
 from pvefleet.facts.section import Reads
 from pvefleet.model.cluster import Cluster
@@ -76,3 +77,9 @@ class RunContext:
     examine_failures: Callable[..., None] = lambda *_: None
     back_up_nodes: Callable[..., None] = _no_backup
     new_announcer: Callable[..., Any] = lambda *_: None
+
+    def run_script(
+        self, nodes: Sequence[Node], text: str, *arguments: str, timeout: float = 10.0
+    ) -> tuple[Outcome[CommandResult], ...]:
+        """Run a shell script on *nodes* in parallel, and return one outcome for each, in that order."""
+        return self.on_nodes(lambda node: run_script(node, text, *arguments, timeout=timeout), nodes, timeout)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 from collections.abc import Collection, Sequence
 from dataclasses import replace
@@ -11,8 +10,7 @@ from typing import Any
 
 from pvefleet.core.errors import NotNow, Refused
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
-from pvefleet.core.node import CommandResult, Node
-from pvefleet.core.remote_files import run_script
+from pvefleet.core.node import Node
 from pvefleet.engine import (
     guard,
     journal_copies,
@@ -56,8 +54,6 @@ from pvefleet.model.ha.possible_moves import possible_moves
 from pvefleet.model.membership import in_no_cluster
 from pvefleet.model.nodes.identity import identity_findings
 from pvefleet.model.runs.storage import prefer_writable
-
-_WRITE_TIMEOUT = 10.0
 
 
 def start(
@@ -298,11 +294,7 @@ def _start_journal(scheduler: Scheduler, objects: Observation, optional: Collect
         ) from error
     text = guard.start_journal_script(header.line, "\n".join(entry.line for entry in first))
     summary = f"run {header.id}: {header.procedure} on {header.cluster or 'this host'} started by {header.owner}"
-
-    def write(node: Node) -> CommandResult:
-        return run_script(node, text, *run_lease.arguments(), summary, timeout=_WRITE_TIMEOUT)
-
-    for outcome in site.on_nodes(write, holders, _WRITE_TIMEOUT):
+    for outcome in site.run_script(holders, text, *run_lease.arguments(), summary):
         unasked, result = outcome.error, outcome.value
         if result is not None and result.exit == GuardStatus.DISK:
             if outcome.node not in optional:
@@ -334,28 +326,18 @@ def _take_over(
     optional = set(header.nodes) - _required_nodes(header, procedure, current)
     taken = take_lease(run_lease, holders, context, quorate=_writable_members(cluster), optional=optional)
     holders = [node for node in holders if node.name not in taken.left_out]
-    if claimed != header:
-        _rewrite_header(claimed, context, run_lease, holders)
     announcer = context.new_announcer(context, run_lease) if taken.has_alerts else None
     scheduler = Scheduler(
         context, run_lease, tuple(holders), Poller(context), Forecast(cluster), claimed, known.entries, announcer
     )
+    if claimed != header:
+        scheduler.rewrite_header()
     scheduler.split_brain.exempt = _is_allowed_in_split_brain(procedure, current)
     scheduler.data_guard, scheduler.reverts = DataGuard(claimed.accepted), goal is not RunState.DONE
     scheduler.expected = current.expected
     scheduler.expected.states.update(current.consented.objects)
     notes = (*_lease_notes(taken, cluster), *current.notes)
     return execute_run(scheduler, procedure, lanes, current.history, goal, notes, current.consented)
-
-
-def _rewrite_header(header: Header, context: RunContext, run_lease: Lease, holders: Sequence[Node]) -> None:
-    """Replace every copy of the header. If a copy misses the change, the operator may be asked again."""
-    with contextlib.suppress(OSError):
-        journal_copies.write_header(context.runs_dir, header)
-    text = guard.write_header_script(header.line)
-    context.on_nodes(
-        lambda node: run_script(node, text, *run_lease.arguments(), timeout=_WRITE_TIMEOUT), holders, _WRITE_TIMEOUT
-    )
 
 
 def _lease_notes(taken: lease.AcquiredLease, cluster: Cluster) -> tuple[str, ...]:

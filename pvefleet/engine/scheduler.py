@@ -15,8 +15,7 @@ from typing import Protocol
 
 from pvefleet.core.errors import Refused
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
-from pvefleet.core.node import CommandResult, Node
-from pvefleet.core.remote_files import run_script
+from pvefleet.core.node import Node
 from pvefleet.engine import (
     guard,
     journal_copies,
@@ -68,8 +67,6 @@ from pvefleet.facts.section import Reads
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.identity import identity_findings
 from pvefleet.model.verdict import Verdict
-
-_WRITE_TIMEOUT = 10.0
 
 
 class Announcer(Protocol):
@@ -301,11 +298,19 @@ class Scheduler:
             except Refused as refused:
                 failures[name] = refused.message
                 continue
-            holders = [node.name for node in self.holders]
-            self.holders = (*self.holders, self.context.nodes[name])
-            entries = (*self.past, *self.entries)
-            self.header = _add_late_node_to_journal(name, self.header, entries, self.lease, self.context, holders)
+            self.header = replace(self.header, nodes=tuple(dict.fromkeys((*self.header.nodes, name))))
+            self.rewrite_header()
+            node, entries = self.context.nodes[name], (*self.past, *self.entries)
+            copy = guard.write_header_script(self.header.line, [entry.line for entry in entries])
+            self.context.run_script([node], copy, *self.lease.arguments())
+            self.holders = (*self.holders, node)
         return failures
+
+    def rewrite_header(self) -> None:
+        """Replace every copy of the header. If a copy misses the change, the operator may be asked again."""
+        with contextlib.suppress(OSError):
+            journal_copies.write_header(self.context.runs_dir, self.header)
+        self.context.run_script(self.holders, guard.write_header_script(self.header.line), *self.lease.arguments())
 
     def _wait(self, players: Sequence[RunningLane], *, last: bool) -> None:
         """Poll once for all waiting lanes, and pause if none of them advances."""
@@ -422,12 +427,10 @@ class Scheduler:
         self._write_locally(entries)
         holders = [node for node in self.holders if node.name not in exclude]
         text = build_script([entry.line for entry in entries])
-
-        def write(node: Node) -> CommandResult:
-            return run_script(node, text, *self.lease.arguments(2), timeout=_WRITE_TIMEOUT)
-
         missed = []
-        for node, outcome in zip(holders, self.context.on_nodes(write, holders, _WRITE_TIMEOUT), strict=True):
+        for node, outcome in zip(
+            holders, self.context.run_script(holders, text, *self.lease.arguments(2)), strict=True
+        ):
             result = outcome.value
             if result is not None and result.exit == GuardStatus.STALE and node.name not in switched_off:
                 raise step_execution.superseded_error(node.name, result.text)
@@ -483,20 +486,3 @@ def _take_lease_on_late_node(name: str, run_lease: Lease, cluster: Cluster, cont
     if judgement.match is ClusterMatch.ANOTHER:
         raise Refused(f"{name} is not in the cluster of this run: {judgement.reason}")
     stale_leases.take_lease(run_lease, [context.nodes[name]], context, quorate=())
-
-
-def _add_late_node_to_journal(
-    name: str, header: Header, entries: Sequence[Entry], run_lease: Lease, context: RunContext, holders: Sequence[str]
-) -> Header:
-    """Give the node *name* a copy of the journal, list it in every copy of the header, and return the new header."""
-    header = replace(header, nodes=tuple(dict.fromkeys((*header.nodes, name))))
-    with contextlib.suppress(OSError):
-        journal_copies.write_header(context.runs_dir, header)
-    scripts = dict.fromkeys(holders, guard.write_header_script(header.line))
-    scripts[name] = guard.write_header_script(header.line, [entry.line for entry in entries])
-    context.on_nodes(
-        lambda node: run_script(node, scripts[node.name], *run_lease.arguments(), timeout=_WRITE_TIMEOUT),
-        [context.nodes[holder] for holder in scripts],
-        _WRITE_TIMEOUT,
-    )
-    return header

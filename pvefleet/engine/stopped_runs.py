@@ -17,7 +17,6 @@ from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import NotNow
 from pvefleet.core.formatting import listed
 from pvefleet.core.node import Node
-from pvefleet.core.remote_files import run_script
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import guard, journal_copies, lease
 from pvefleet.engine.blockers import awaited_guests
@@ -37,7 +36,6 @@ from pvefleet.model.guests.ownership import assigned_by_any
 _STOPPED = frozenset({RunState.STOPPED, RunState.STUCK, RunState.PAUSED})
 """The states that a run's last process has journaled before it exited."""
 _LIST_TIMERS = f"{guard.SET_ENVIRONMENT}systemctl list-units --plain --no-legend --state=active 'pvefleet-*.timer'\n"
-_TIMEOUT = 10.0
 _LOST = "it has lost "
 """Part of the journal format, like :data:`RESCUED_BY`: a rescue has confirmed that these nodes of the run are down."""
 
@@ -133,7 +131,7 @@ def stop_lost_run(blocker: LostRunMayBeActive, context: RunContext) -> None:
         lease.release(new_lease, holders, context.on_nodes)
         return
     entry = Entry(new_lease.epoch, 1, context.time.timestamp(), "", RunState.STOPPED, f"{_LOST}{listed(blocker.down)}")
-    _append(entry, new_lease, holders, context)
+    context.run_script(holders, guard.append_script([entry.line]), *new_lease.arguments(2))
 
 
 def return_lease(borrowed: BorrowedLease, context: RunContext, *, quorate: Sequence[str]) -> bool:
@@ -164,12 +162,7 @@ def journal_stop(borrowed: BorrowedLease, report: RunReport, context: RunContext
     entry = Entry(
         epoch, number, context.time.timestamp(), "", RunState.STOPPED if was_killed else run_state(entries), why
     )
-    _append(entry, borrowed.lease, borrowed.holders, context)
-
-
-def _append(entry: Entry, run_lease: Lease, holders: Sequence[Node], context: RunContext) -> None:
-    script, arguments = guard.append_script([entry.line]), run_lease.arguments(2)
-    context.on_nodes(lambda node: run_script(node, script, *arguments, timeout=_TIMEOUT), holders, _TIMEOUT)
+    context.run_script(borrowed.holders, guard.append_script([entry.line]), *borrowed.lease.arguments(2))
 
 
 def has_held_up_rescue(entries: Sequence[Entry]) -> bool:
@@ -232,10 +225,9 @@ def _are_idle(holders: Sequence[Node], context: RunContext) -> bool:
     tasks = {node.name: node[TASKS].or_none for node in context.observe(frozenset({TASKS})).nodes if node.has(TASKS)}
     if any((found := tasks.get(node.name)) is None or any(task.running for task in found) for node in holders):
         return False
-    outcomes = context.on_nodes(lambda node: run_script(node, _LIST_TIMERS, timeout=_TIMEOUT), holders, _TIMEOUT)
     return all(
         outcome.value is not None
         and outcome.value.exit == 0
         and all(line.startswith(f"{black_box.UNIT}.timer") for line in outcome.value.text.splitlines())
-        for outcome in outcomes
+        for outcome in context.run_script(holders, _LIST_TIMERS)
     )

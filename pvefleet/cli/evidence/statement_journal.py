@@ -10,8 +10,6 @@ from contextlib import suppress
 from pathlib import Path
 
 from pvefleet.cli.fleet import Fleet
-from pvefleet.core.node import CommandResult, Node
-from pvefleet.core.remote_files import run_script
 from pvefleet.engine import journal_copies
 from pvefleet.engine import statements as rules
 from pvefleet.engine.guard import BASE, SET_ENVIRONMENT
@@ -21,7 +19,6 @@ from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.statements import StandingStatement
 from pvefleet.model.cluster import Cluster
 
-_WRITE_TIMEOUT = 10.0
 # No lease is needed: the entry belongs to no attempt, and is appended in a single write.
 _APPEND = f"""\
 {SET_ENVIRONMENT}\
@@ -38,7 +35,8 @@ def journal_statements(fleet: Fleet, cluster: Cluster, run: str, statements: Map
 
 def read_standing_statements(fleet: Fleet, cluster: Cluster, nodes: Sequence[str]) -> dict[str, StandingStatement]:
     """Return the statements about *nodes* that still stand. The facts need the EVIDENCE section."""
-    runs = _read_runs(fleet, cluster) if nodes else ()
+    known = journal_copies.read_runs(_context(fleet, cluster)).runs if nodes else ()
+    runs = [run for run in known if not _revocation_marker(fleet, run).exists()]
     return {node: statement for node in nodes if (statement := rules.standing_statement(cluster, runs, node))}
 
 
@@ -47,7 +45,7 @@ def revoke_statements(fleet: Fleet, cluster: Cluster, nodes: Collection[str], *,
 
     A command that must change nothing does so only on this workstation. Any other also does so *on_nodes*.
     """
-    for run in _read_runs(fleet, cluster, with_revoked=True):
+    for run in journal_copies.read_runs(_context(fleet, cluster)).runs:
         if any(statement.node in nodes for statement in rules.journaled_statements(run)):
             with suppress(OSError):
                 marker = _revocation_marker(fleet, run)
@@ -61,15 +59,11 @@ def _revocation_marker(fleet: Fleet, run: KnownRun) -> Path:
     return fleet.environment.state_directory() / "revoked-statements" / run.header.id
 
 
-def _responding_nodes(fleet: Fleet, cluster: Cluster) -> list[Node]:
-    return [node for node in fleet.nodes if cluster.responding_node(node.name)]
-
-
-def _read_runs(fleet: Fleet, cluster: Cluster, *, with_revoked: bool = False) -> list[KnownRun]:
-    """Read the journals without waiting for the unresponsive nodes."""
-    context = RunContext(
+def _context(fleet: Fleet, cluster: Cluster) -> RunContext:
+    """Return a context that reads and writes the journals without waiting for the unresponsive nodes."""
+    return RunContext(
         cluster=fleet.cluster,
-        nodes={node.name: node for node in _responding_nodes(fleet, cluster)},
+        nodes={node.name: node for node in fleet.nodes if cluster.responding_node(node.name)},
         observe=lambda _reads: cluster,
         on_nodes=lambda work, nodes, seconds: fleet.fan_out(work, nodes=nodes, seconds=seconds),
         time=fleet.environment,
@@ -77,12 +71,8 @@ def _read_runs(fleet: Fleet, cluster: Cluster, *, with_revoked: bool = False) ->
         owner="",
         on_event=lambda _event: None,
     )
-    runs = journal_copies.read_runs(context).runs
-    return [run for run in runs if with_revoked or not _revocation_marker(fleet, run).exists()]
 
 
 def _append_on_nodes(fleet: Fleet, cluster: Cluster, run: str, entry: Entry) -> None:
-    def append(node: Node) -> CommandResult:
-        return run_script(node, _APPEND, run, entry.line, timeout=_WRITE_TIMEOUT)
-
-    fleet.fan_out(append, nodes=_responding_nodes(fleet, cluster), seconds=_WRITE_TIMEOUT)
+    context = _context(fleet, cluster)
+    context.run_script(list(context.nodes.values()), _APPEND, run, entry.line)
