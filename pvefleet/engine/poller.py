@@ -20,20 +20,21 @@ class Poller:
 
     context: RunContext
     reads: Reads = frozenset()
-    _facts: Cluster | None = None
+    latest: Cluster | None = None
+    """The facts of the latest poll, unless a step has acted since."""
     _began: float = 0.0
     _ended: float = 0.0
 
     def poll(self, reads: Reads) -> Cluster:
         """Poll the cluster and return the facts."""
-        self._facts = None
+        self.latest = None
         began = self.context.time.monotonic()
         cluster = self.context.observe(reads)
         return self.store(cluster, reads, began, self.context.time.monotonic())
 
     def store(self, cluster: Cluster, reads: Reads, began: float, ended: float) -> Cluster:
         """Cache and return the facts of a poll that lasted from *began* to *ended*."""
-        self._facts, self.reads, self._began, self._ended = cluster, reads, began, ended
+        self.latest, self.reads, self._began, self._ended = cluster, reads, began, ended
         return cluster
 
     def cached(self, reads: Reads, *, idle_seconds: float = inf) -> Cluster | None:
@@ -44,13 +45,8 @@ class Poller:
         """
         now = self.context.time.monotonic()
         old = now - self._ended >= MAX_CACHE_AGE or now - self._began >= idle_seconds
-        return None if old or missing_from(self.reads, reads) else self._facts
-
-    @property
-    def latest(self) -> Cluster | None:
-        """The facts of the latest poll, unless a step has acted since."""
-        return self._facts
+        return None if old or missing_from(self.reads, reads) else self.latest
 
     def invalidate(self) -> None:
         """Discard the cached facts, because a step is about to act."""
-        self._facts = None
+        self.latest = None

@@ -211,28 +211,13 @@ class Scheduler:
 
     def _act(self, players: Sequence[RunningLane]) -> None:
         """Run the commands of the current steps of *players*."""
-        if self._stopping:
-            for player in players:
-                player.send(Pausing("not started, because another step of this run has stopped"))
-            return
         steps = [player.effect.step for player in players if isinstance(player.effect, Act)]
-        actions = actions_in(steps)
-        if self.split_brain.reason and actions:
-            for player in players:
-                player.send(NotRun(self.split_brain.reason))
+        if held_back := self._held_back(steps):
+            for player, step in zip(players, steps, strict=True):
+                if step.id in held_back:
+                    player.send(held_back[step.id])
             return
-        if self._locks.wait(actions, lambda step, why, left: self._emit("waiting", step, why=why, left=left)):
-            for player in players:
-                player.send(Delayed())
-            return
-        try:
-            if self._refuse_data_loss(players, steps) or self._refuse_unsafe_starts(players, steps):
-                return
-        except Unread as error:
-            for player in players:
-                player.send(NotRun(error.message))
-            return
-        without_lease = self._add_late_nodes(steps)
+        actions, without_lease = actions_in(steps), self._add_late_nodes(steps)
         before = [entry.line for entry in self._unwritten]
         for step in steps:
             self._emit("step", step, phase=Phase.INTENT)
@@ -259,32 +244,43 @@ class Scheduler:
         for player, step in zip(players, steps, strict=True):
             player.send(answers.get(step.id))
 
-    def _refuse_data_loss(self, players: Sequence[RunningLane], steps: Sequence[Step]) -> bool:
-        """Answer the lanes whose steps endanger unreplicated data, and return whether there were any."""
-        refusals = self.data_guard.refusals(steps, lambda reads: self.poller.cached(reads) or self.poller.poll(reads))
-        for player, step in zip(players, steps, strict=True):
-            if why := refusals.get(step.id):
-                player.send(Withheld(why) if self.reverts and why != HA_UNREAD else NotRun(why))
-        return bool(refusals)
+    def _held_back(self, steps: Sequence[Step]) -> Mapping[str, NotRun]:
+        """Return why steps must not act now, by step ID. If there are any, the other steps wait for the next round."""
+        ids, actions = [step.id for step in steps], actions_in(steps)
+        if self._stopping:
+            return dict.fromkeys(ids, Pausing("not started, because another step of this run has stopped"))
+        if self.split_brain.reason and actions:
+            return dict.fromkeys(ids, NotRun(self.split_brain.reason))
+        if self._locks.wait(actions, lambda step, why, left: self._emit("waiting", step, why=why, left=left)):
+            return dict.fromkeys(ids, Delayed())
+        try:
+            return self._data_losses(actions) or self._unsafe_start(actions)
+        except Unread as error:
+            return dict.fromkeys(ids, NotRun(error.message))
 
-    def _refuse_unsafe_starts(self, players: Sequence[RunningLane], steps: Sequence[Step]) -> bool:
-        """Check the starts that follow if *steps* give quorum. Return whether a lane was answered and must not act."""
-        for player, step in zip(players, steps, strict=True):
-            if not isinstance(step, ActionStep) or step.gives_quorum is None:
+    def _data_losses(self, steps: Sequence[ActionStep]) -> Mapping[str, NotRun]:
+        """Return the answer to each step that endangers unreplicated data."""
+        refusals = self.data_guard.refusals(steps, lambda reads: self.poller.cached(reads) or self.poller.poll(reads))
+        return {
+            name: Withheld(why) if self.reverts and why != HA_UNREAD else NotRun(why) for name, why in refusals.items()
+        }
+
+    def _unsafe_start(self, steps: Sequence[ActionStep]) -> Mapping[str, NotRun]:
+        """Check the starts that follow if *steps* give quorum. Return the answer to the first step that must not act."""
+        for step in steps:
+            if step.gives_quorum is None:
                 continue
             if step.id in self._checked_starts:
                 self._checked_starts.remove(step.id)
                 continue
             cluster = quorum_gains.observe_for(step.gives_quorum, self.poller.poll, self.poller.latest)
             if blockers := quorum_gains.blockers(step.gives_quorum, cluster, self.data_guard.accepted):
-                player.send(NotRun(f"{blockers[0].message} ({blockers[0].code})"))
-                return True
+                return {step.id: NotRun(f"{blockers[0].message} ({blockers[0].code})")}
             if cluster.other_clusters:
                 # Another cluster can take long to answer, so the gate is evaluated again.
                 self._checked_starts.add(step.id)
-                player.send(Delayed())
-                return True
-        return False
+                return {step.id: Delayed()}
+        return {}
 
     def _add_late_nodes(self, steps: Sequence[Step]) -> dict[str, str]:
         """Take the lease on the nodes of *steps* that lack it. Return the reason for each node where that failed."""
