@@ -60,15 +60,14 @@ class RiskAssessment:
     forbidden: tuple[Accept, ...]
 
 
-def require_valid_accepts(assessment: RiskAssessment) -> None:
-    """Raise UsageError if an ``--accept`` matches no blocking finding, or a finding that cannot be accepted."""
+def require_valid_accepts(assessment: RiskAssessment, tolerated: Collection[str] = ()) -> None:
+    """Raise UsageError for an invalid ``--accept``. One with a *tolerated* code need not match a blocking finding."""
     if assessment.forbidden:
         raise UsageError(
             f"{assessment.forbidden[0].key} cannot be overridden with --accept",
             hint=pvefleet_step("fix the cause instead", TaskCall("explain", assessment.forbidden[0].code)),
         )
-    if assessment.unmatched:
-        accept = assessment.unmatched[0]
+    if accept := next((accept for accept in assessment.unmatched if accept.code not in tolerated), None):
         subjects = [risk.subject for risk in assessment.accepted if risk.code == accept.code]
         subjects += [finding.subject for finding in assessment.blocking if finding.code == accept.code]
         raise UsageError(

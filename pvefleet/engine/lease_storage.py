@@ -7,15 +7,14 @@ may lose corosync or pmxcfs at the next change of the membership, and cannot mak
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Any
 
 from pvefleet.core.errors import NodeUnfit
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.storage import DISK_FULL, ROOT_READ_ONLY
-from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.reports.runs import GuestMove, PlannedStep, PlanReport
+from pvefleet.engine.reports.runs import GuestMove, PlanReport
 from pvefleet.engine.steps import Step, commands_of
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.runs.storage import run_storage_finding
@@ -34,16 +33,12 @@ def acting_nodes(steps: Iterable[Step]) -> frozenset[str]:
     return frozenset(command.node for step in steps for command in commands_of(step))
 
 
-def uninvolved_nodes(
-    nodes: frozenset[str], lanes: Sequence[Lane], planned: Sequence[PlannedStep], moves: Sequence[GuestMove]
-) -> frozenset[str]:
+def uninvolved_nodes(nodes: frozenset[str], planned: Iterable[Step], moves: Iterable[GuestMove]) -> frozenset[str]:
     """Return those of *nodes* that run no command of the *planned* steps and receive no guest. Never return all.
 
     If a cleanup step finds work on a node that was left out, the scheduler takes the lease there or refuses the step.
     """
-    ids = {step.id for step in planned}
-    involved = acting_nodes(step for lane in lanes for step in lane.steps if step.id in ids)
-    involved |= {move.target for move in moves}
+    involved = acting_nodes(planned) | {move.target for move in moves}
     return nodes - involved if nodes & involved else frozenset()
 
 

@@ -18,7 +18,7 @@ from pvefleet.core.findings.quorum import SPLIT_BRAIN
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import demands, lease_storage, quorum_gains, split_brain, unreplicated_data, write_checks
 from pvefleet.engine.acceptance import SLOW_SOURCE_CODES, Accept, RiskAssessment, assess_risks, require_valid_accepts
-from pvefleet.engine.lanes import Lane, steps_of
+from pvefleet.engine.lanes import Lane, actions_of, steps_of
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import NothingToDo, Procedure, SafetyCritical
 from pvefleet.engine.reports.runs import PlannedStep, PlanReport
@@ -162,13 +162,9 @@ def plan(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept])
     """Return the plan of *procedure* for *cluster*. Raise UsageError for an invalid ``--accept``."""
     procedure, findings, risks = _assess(procedure, cluster, accepts)
     # These findings can still follow from the steps.
-    _require_valid_accepts(risks, tolerated=(*unreplicated_data.ACCEPTABLE_CODES, *quorum_gains.ACCEPTABLE_CODES))
+    require_valid_accepts(risks, tolerated=(*unreplicated_data.ACCEPTABLE_CODES, *quorum_gains.ACCEPTABLE_CODES))
     # A per-guest finding excludes only that guest.
-    refusals = [
-        f"{finding.code}:{finding.subject}"
-        for finding in risks.blocking
-        if finding.code not in procedure.traits.per_guest_codes
-    ]
+    refusing = [finding for finding in risks.blocking if finding.code not in procedure.traits.per_guest_codes]
     premise: Any = None
     lanes: tuple[Lane, ...] = ()
     idle_reason, idle_command = procedure.nothing_to_do_reason, procedure.traits.next_command
@@ -201,10 +197,10 @@ def plan(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept])
     follow_ups = _new_findings(follow_ups, findings)
     findings += follow_ups
     risks = assess_risks(findings, accepts, always=identity.IDENTITY_CODES)
-    _require_valid_accepts(risks, tolerated)
-    refusals += [f"{finding.code}:{finding.subject}" for finding in follow_ups if finding in risks.blocking]
-    explain = TaskCall("explain", refusals[0].partition(":")[0]) if refusals else ""
-    refusals += refused_premise
+    require_valid_accepts(risks, tolerated)
+    refusing += [finding for finding in follow_ups if finding in risks.blocking]
+    explain = TaskCall("explain", refusing[0].code) if refusing else ""
+    refusals = [f"{finding.code}:{finding.subject}" for finding in refusing] + refused_premise
     # A source that timed out once may answer on the next poll, and an import may only seem stale because its
     # replication began or ended during the poll.
     transient = any(finding.code in {*_UNREAD, IMPORT_PENDING.code} for finding in risks.blocking)
@@ -226,10 +222,12 @@ def plan(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept])
     holders = frozenset(node.name for node in cluster.responding_nodes).difference(procedure.special_hosts.departing)
     optional: frozenset[str] = frozenset()
     if steps:
+        ids = {step.id for step in steps}
+        actions = [step for step in actions_of(lanes) if step.id in ids]
         if lease_storage.is_rescue(procedure, premise):
-            optional = lease_storage.uninvolved_nodes(holders, lanes, steps, details.guests)
+            optional = lease_storage.uninvolved_nodes(holders, actions, details.guests)
         unwritable = lease_storage.blocking_findings(cluster, holders - optional)
-        unwritable += write_checks.rejected_writes(cluster, procedure, premise, lanes, steps, details.guests)
+        unwritable += write_checks.rejected_writes(cluster, procedure, premise, actions, details.guests)
         refusals += [f"{finding.code}:{finding.subject}" for finding in unwritable]
         blocking.update(unwritable)
         # The first blocker gives the advice, and a full disk may be the cause of the procedure's own findings.
@@ -273,12 +271,6 @@ def plan(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept])
         hint = hint or write_checks.fix_for_rejected_writes(cluster)
         hint = last_line(blockers, is_refusal=True, default=hint, hazards=hazards)
     return Planned(procedure, cluster, premise, lanes, report.ending_with(hint), transient, optional)
-
-
-def _require_valid_accepts(risks: RiskAssessment, tolerated: Sequence[str]) -> None:
-    """Raise UsageError for an invalid ``--accept``. One with a *tolerated* code need not match a finding."""
-    unmatched = tuple(accept for accept in risks.unmatched if accept.code not in tolerated)
-    require_valid_accepts(replace(risks, unmatched=unmatched))
 
 
 def _pending_consequences(lane: Lane, cluster: Cluster) -> Sequence[Step]:

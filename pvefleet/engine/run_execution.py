@@ -54,7 +54,7 @@ def execute_run(
     consented: Observation | None = None,
 ) -> RunReport:
     """Run the lanes, journal the outcome, release the lease if the run is closed, and return the report."""
-    site, run, header, past = scheduler.context, scheduler.lease.run, scheduler.header, scheduler.past
+    site, run, header = scheduler.context, scheduler.lease.run, scheduler.header
     scheduler.shown_steps.update(before.acted)
     steps = scheduler.number_steps(lanes)
     # The report of an undo or abort lists the run's original steps.
@@ -62,7 +62,11 @@ def execute_run(
     # An abort goes ahead without the nodes that are down already.
     watched = [node.name for node in scheduler.holders] if goal is RunState.CLEANED else header.nodes
     scheduler.node_watch = NodeWatch.for_attempt(
-        watched, shown, step_history(past), switched_off=procedure.special_hosts.switched_off, reverts=scheduler.reverts
+        watched,
+        shown,
+        step_history(scheduler.past),
+        switched_off=procedure.special_hosts.switched_off,
+        reverts=scheduler.reverts,
     )
     guarded = with_identity_gates(lanes, scheduler.expected, reverts=goal is not RunState.DONE)
     site.on_event(
@@ -85,12 +89,10 @@ def execute_run(
             if consented:
                 scheduler.journal_objects(consented)
             stops = scheduler.run_lanes(guarded, before, stops_all=procedure.traits.stops_all)
-            current_state = _outcome(
-                stops, (*past, *scheduler.entries), goal, lanes, stops_all=procedure.traits.stops_all
-            )
+            current_state = _outcome(stops, scheduler.journal, goal, lanes, stops_all=procedure.traits.stops_all)
             summary = f"run {run}: {header.procedure} {current_state}"
             why = "; ".join(f"{stop.step.id}: {stop.why}" for stop in stops)
-            history = step_history((*past, *scheduler.entries))
+            history = step_history(scheduler.journal)
             if current_state is RunState.UNDONE and (leftovers := find_leftovers(shown, history, observe)):
                 # The journal keeps the result, so that run.show and run.list do not call the run undone.
                 why = with_leftovers(leftovers)
@@ -100,7 +102,7 @@ def execute_run(
                 current_state, why, summary=summary, over=current_state in CLOSED, switched_off=powered_off
             )
     except KeyboardInterrupt as error:
-        raise _interrupted(scheduler, past, lanes, goal) from error
+        raise _interrupted(scheduler, lanes, goal) from error
     except LocalFailure as error:
         raise _stopped_locally(error, run) from error
     all_notes = list(notes)
@@ -117,18 +119,17 @@ def execute_run(
             observe = serving_from_one_poll(observe, reads_of(diagnoses[:MAX_DIAGNOSED], scheduler.forecast.first))
         if any(stop.phase is Phase.STUCK for stop in stops):
             site.examine_failures(scheduler, stops, observe)
-        entries = (*past, *scheduler.entries)
-        report = build_run_report(header, entries, shown, procedure, notes=tuple(all_notes), observe=observe)
+        report = build_run_report(header, scheduler.journal, shown, procedure, notes=tuple(all_notes), observe=observe)
         if goal is RunState.DONE:
             report = without_repetition(with_blocker_advice(report, stops, observe), procedure.traits.status_command)
     except Unread as error:
         # The journal alone gives the result of the run, and how to resume or abort it.
         all_notes.append(f"this advice may be incomplete: {error.message}")
-        report = build_run_report(header, (*past, *scheduler.entries), shown, procedure, notes=tuple(all_notes))
+        report = build_run_report(header, scheduler.journal, shown, procedure, notes=tuple(all_notes))
     if stops and scheduler.node_watch.down_since:
         report = leading_to_rescue(report, sorted(scheduler.node_watch.down_since))
     if leased := [name for name in still_leased if name not in powered_off]:
-        report = replace(report, advice=(_lease_not_released(", ".join(leased), run), *report.advice))
+        report = replace(report, advice=(_lease_not_released(leased, run), *report.advice))
     site.on_event(RunEvent("ended", run, site.time.timestamp(), title=header.procedure, phase=current_state))
     return report
 
@@ -143,10 +144,9 @@ def _stopped_locally(error: LocalFailure, run: str) -> LocalFailure:
     return stopped
 
 
-def _lease_not_released(nodes: str, run: str) -> NextStep:
-    return pvefleet_step(
-        f"the lease of this run is still held on {nodes}; release it", TaskCall("run.clean --run", run)
-    )
+def _lease_not_released(nodes: Sequence[str], run: str) -> NextStep:
+    text = f"the lease of this run is still held on {', '.join(nodes)}; release it"
+    return pvefleet_step(text, TaskCall("run.clean --run", run))
 
 
 def _outcome(
@@ -165,9 +165,9 @@ def _outcome(
     return next(state for phase, state in _STATES.items() if any(stop.phase is phase for stop in stops))
 
 
-def _interrupted(scheduler: Scheduler, past: Sequence[Entry], lanes: Sequence[Lane], goal: RunState) -> Interrupted:
+def _interrupted(scheduler: Scheduler, lanes: Sequence[Lane], goal: RunState) -> Interrupted:
     """Journal an interrupt and return the error to raise. A run that leaves nothing to do is closed."""
-    run, entries = scheduler.lease.run, (*past, *scheduler.entries)
+    run, entries = scheduler.lease.run, scheduler.journal
     acted = step_history(entries).acted
     all_started = {step.id for lane in lanes for step in lane.steps} <= acted | step_history(entries).ended
     if goal is RunState.DONE and (all_started or not acted) and leaves_nothing(entries, lanes):
@@ -176,7 +176,7 @@ def _interrupted(scheduler: Scheduler, past: Sequence[Entry], lanes: Sequence[La
                 RunState.PARTLY if acted else RunState.REFUSED, "interrupted", over=True
             )
             consequence = "commands already started on the nodes keep running" if acted else "no changes were made"
-            hint = _lease_not_released(", ".join(still_leased), run) if still_leased else ""
+            hint = _lease_not_released(still_leased, run) if still_leased else ""
             return Interrupted(f"interrupted: run {run} is closed; {consequence}", hint=hint)
     consequence_of_pause = "and queued commands may still start"
     with contextlib.suppress(NodeError, LocalFailure, Superseded, OSError, KeyboardInterrupt):

@@ -26,7 +26,7 @@ from pvefleet.engine.demands import Forecast
 from pvefleet.engine.guard import GuardStatus
 from pvefleet.engine.journal import FORMAT, OBJECTS, TAKEN, Header, step_history, taken_by
 from pvefleet.engine.journal_copies import KnownRun
-from pvefleet.engine.lanes import Lane, steps_and_undo_steps
+from pvefleet.engine.lanes import Lane, steps_and_undo_steps, steps_of
 from pvefleet.engine.lease import Lease, LeaseHeld
 from pvefleet.engine.object_states import Observation, clocks_of, observe_objects, sections_for, targets_of
 from pvefleet.engine.planning import Planned, plan_reads, plan_with_retry
@@ -104,12 +104,9 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
                 hint=current.report.advice,
             )
         if current.premise != planned.premise:
-            raise NotNow(
-                "the cluster has changed since the plan was shown", hint="run the command again and review the new plan"
-            )
+            raise _outdated_plan()
         objects = _planned_objects(planned, poller)
-        steps = [step for lane in planned.lanes for step in lane.steps]
-        _require_unchanged(steps, objects, shown=planned.facts, now=current.facts, poller=poller)
+        _require_unchanged(steps_of(planned.lanes), objects, shown=planned.facts, now=current.facts, poller=poller)
         if procedure.traits.keeps_backup:
             context.back_up_nodes(procedure, context, run_lease, holders)
         header = _header(planned, context, run_lease, holders, confirmed)
@@ -132,11 +129,8 @@ def _planned_objects(planned: Planned, poller: Poller) -> Observation:
     steps = steps_and_undo_steps(planned.lanes)
     targets = list(targets_of(steps))
     reads = sections_for([target for _, target in targets])
-    have = {
-        *planned.procedure.reads,
-        QUORUM,
-        *((REPLICATION_CONFIG,) if REPLICATION in planned.procedure.reads else ()),
-    }
+    polled = planned.procedure.reads
+    have = {*polled, QUORUM, *((REPLICATION_CONFIG,) if REPLICATION in polled else ())}
     return observe_objects(planned.facts if reads <= have else poller.poll(reads), targets)
 
 
@@ -153,10 +147,9 @@ def _require_unchanged(
         raise _outdated_plan(why)
 
 
-def _outdated_plan(why: str) -> NotNow:
-    return NotNow(
-        f"the cluster has changed since the plan was shown: {why}", hint="run the command again and review the new plan"
-    )
+def _outdated_plan(why: str = "") -> NotNow:
+    message = "the cluster has changed since the plan was shown"
+    return NotNow(f"{message}: {why}" if why else message, hint="run the command again and review the new plan")
 
 
 def _replan(planned: Planned, poller: Poller) -> Planned:

@@ -119,6 +119,11 @@ class Scheduler:
     def __post_init__(self) -> None:
         self._locks = LockWaiter(self.context)
 
+    @property
+    def journal(self) -> tuple[Entry, ...]:
+        """The entries of all attempts."""
+        return *self.past, *self.entries
+
     def number_steps(self, lanes: Sequence[Lane]) -> Collection[str]:
         """Number the steps of *lanes* for the progress events, and return the IDs of the steps that count."""
         counted = (step.id for step in steps_of(lanes) if not is_hidden_if_done(step) or step.id in self.shown_steps)
@@ -296,8 +301,8 @@ class Scheduler:
                 continue
             self.header = replace(self.header, nodes=tuple(dict.fromkeys((*self.header.nodes, name))))
             self.rewrite_header()
-            node, entries = self.context.nodes[name], (*self.past, *self.entries)
-            copy = guard.write_header_script(self.header.line, [entry.line for entry in entries])
+            node = self.context.nodes[name]
+            copy = guard.write_header_script(self.header.line, [entry.line for entry in self.journal])
             self.context.run_script([node], copy, *self.lease.arguments())
             self.holders = (*self.holders, node)
         return failures

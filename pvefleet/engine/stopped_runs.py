@@ -22,6 +22,7 @@ from pvefleet.engine import guard, journal_copies, lease
 from pvefleet.engine.blockers import awaited_guests
 from pvefleet.engine.journal import Entry, Header, last_epoch, run_state
 from pvefleet.engine.journal_copies import HeldLease, KnownRun
+from pvefleet.engine.lanes import steps_of
 from pvefleet.engine.lease import Lease, LeaseHeld
 from pvefleet.engine.object_states import targets_of
 from pvefleet.engine.planning import Planned
@@ -98,7 +99,7 @@ def borrow_lease(held: LeaseHeld, planned: Planned, context: RunContext) -> Borr
     if has_no_conflict and _has_no_process(stopped, context, owner=leases[0].owner, down=down):
         borrowed = Lease(held.run, leases[0].epoch, leases[0].owner, leases[0].cluster)
         lease.release(borrowed, holders, context.on_nodes)
-        changed = {target.vmid for _, target in targets_of(step for lane in planned.lanes for step in lane.steps)}
+        changed = {target.vmid for _, target in targets_of(steps_of(planned.lanes))}
         takes_guests = _mentions_any(stopped.header, changed & stranded)
         return BorrowedLease(borrowed, holders, others != rescued, down, stopped.entries, takes_guests)
     if not down or journal_copies.is_active_locally(context.runs_dir, held.run):

@@ -11,10 +11,10 @@ from typing import Any
 
 from pvefleet.core.advice import Fix, next_steps
 from pvefleet.core.finding import Finding
-from pvefleet.engine.lanes import Lane, actions_of
 from pvefleet.engine.lease_storage import acting_nodes, is_rescue
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.reports.runs import GuestMove, PlannedStep
+from pvefleet.engine.reports.runs import GuestMove
+from pvefleet.engine.steps import ActionStep
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.thin_pools import stopped_pools
 from pvefleet.model.nodes.write_failures import database_error_findings
@@ -30,19 +30,12 @@ def write_faults(cluster: Cluster) -> tuple[Finding, ...]:
 
 
 def rejected_writes(
-    cluster: Cluster,
-    procedure: Procedure[Any],
-    premise: Any,
-    lanes: Sequence[Lane],
-    planned: Sequence[PlannedStep],
-    moves: Sequence[GuestMove],
+    cluster: Cluster, procedure: Procedure[Any], premise: Any, steps: Sequence[ActionStep], moves: Sequence[GuestMove]
 ) -> tuple[Finding, ...]:
     """Return a finding for each node that must write to /etc/pve although its pmxcfs rejects writes."""
     # Stopping guests and nodes must remain possible.
     if procedure.allowed_in_split_brain:
         return ()
-    ids = {step.id for step in planned}
-    steps = [step for step in actions_of(lanes) if step.id in ids]
     every_step_writes = procedure.traits.edits_cluster_files and not is_rescue(procedure, premise)
     writers = set(acting_nodes(step for step in steps if every_step_writes or step.targets))
     writers.update(move.target for move in moves)
