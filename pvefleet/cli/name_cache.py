@@ -6,7 +6,6 @@ Each cluster has one file in the user's state directory. Errors in reading or wr
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, fields, replace
@@ -14,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from pvefleet.core.errors import PvefleetError
+from pvefleet.core.node_runtime.durable_files import replace_file
 from pvefleet.core.stored_names import kind_name
 from pvefleet.transport.environment import Environment
 
@@ -58,7 +58,8 @@ def cache_report_names(environment: Environment, cluster: str, report: Any) -> N
         before = _read(file)
         updated = updated_from_report(before, report)
         if updated != before:
-            _write(file, json.dumps(asdict(updated)))
+            file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+            replace_file(file, json.dumps(asdict(updated)).encode(), mode=None)
 
 
 def updated_from_report(before: KnownNames, report: Any) -> KnownNames:
@@ -98,14 +99,3 @@ def _read(file: Path) -> KnownNames:
         ):
             return cached
     return empty
-
-
-def _write(file: Path, text: str) -> None:
-    """Replace *file* atomically, so that a concurrent reader sees either the old or the new content."""
-    file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    temporary = file.with_name(f"{file.name}.{os.getpid()}")
-    try:
-        temporary.write_text(text, encoding="utf-8")
-        temporary.replace(file)
-    finally:
-        temporary.unlink(missing_ok=True)

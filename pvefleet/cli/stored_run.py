@@ -16,13 +16,8 @@ from pvefleet.engine.procedure import Procedure
 
 def stored_procedure(known: KnownRun) -> Procedure[Any]:
     """Return the procedure of a run. Raise Refused or NotUnderstood if this version cannot rebuild it."""
-    try:
-        return runs.procedure_of(known.header, procedure_class(known.header.procedure))
-    except BadJournal as error:
-        raise NotUnderstood(
-            f"cannot read the journal of run {known.header.id}: {error}",
-            hint="use the version of pvefleet that started the run",
-        ) from error
+    procedure: Procedure[Any] = known.options_as(procedure_class(known.header.procedure))
+    return procedure
 
 
 def stored_lanes(known: KnownRun) -> tuple[Lane, ...] | None:

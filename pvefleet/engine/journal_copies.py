@@ -10,7 +10,7 @@ import json
 import os
 import re
 import shutil
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -149,15 +149,15 @@ def read_runs(context: RunContext, run: str = "") -> KnownRuns:
             if kind == "cluster":
                 clusters[outcome.node] = read_fingerprint(text)
             elif kind == "lease":
-                held, epoch, owner, cluster = [*text.rstrip("\n").split("\t"), "", "", "", ""][:4]
-                number = int(epoch) if epoch.isdigit() else 0
-                leases.append(HeldLease(outcome.node, held, number, owner, read_fingerprint(cluster)))
+                leases.append(read_lease(outcome.node, text))
             elif kind == FIRED:
                 if timer := read_fired_timer(text):
                     fired.setdefault(name, {})[outcome.node] = timer
             else:
                 texts.append((outcome.node, kind, name, text))
+    locations: defaultdict[str, set[str]] = defaultdict(set)
     for location, kind, name, content in texts:
+        locations[name].add(location)
         try:
             if content is None:
                 raise BadJournal("the journal could not be read")
@@ -175,12 +175,8 @@ def read_runs(context: RunContext, run: str = "") -> KnownRuns:
                 copies.setdefault(name, []).append(read_entries(content))
         except BadJournal as error:
             damaged.append(f"{location}: run {name}: {error}")
-    locations: dict[str, set[str]] = {}
-    for location, name in (
-        *((location, name) for location, _, name, _ in texts),
-        *((held.node, held.run) for held in leases),
-    ):
-        locations.setdefault(name, set()).add(location)
+    for held in leases:
+        locations[held.run].add(held.node)
     known = []
     for name, header in sorted(headers.items(), reverse=True):
         known_run = KnownRun(header, merge(copies.get(name, ())), fired_timers=fired.get(name, {}))
@@ -198,6 +194,12 @@ def read_runs(context: RunContext, run: str = "") -> KnownRuns:
     failed = {name for _, kind, name, _ in texts if not (headers if kind == "run" else copies).get(name)}
     unparsable = tuple(sorted(failed - foreign_ids))
     return KnownRuns(own_runs, tuple(leases), tuple(unread), tuple(damaged), foreign_runs, foreign_leases, unparsable)
+
+
+def read_lease(node: str, text: str) -> HeldLease:
+    """Parse the lease file of *node*."""
+    run, epoch, owner, cluster = [*text.rstrip("\n").split("\t"), "", "", ""][:4]
+    return HeldLease(node, run, int(epoch) if epoch.isdigit() else 0, owner, read_fingerprint(cluster))
 
 
 def _identify_cluster(

@@ -13,19 +13,13 @@ from math import inf
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import NodeError, NodeUnfit, NotNow
 from pvefleet.core.findings.storage import DISK_FULL, ROOT_READ_ONLY
-from pvefleet.core.fingerprint import (
-    UNKNOWN_FINGERPRINT,
-    ClusterComparison,
-    ClusterFingerprint,
-    ClusterMatch,
-    compare_with_cluster,
-    read_fingerprint,
-)
+from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint, ClusterMatch, compare_with_cluster
 from pvefleet.core.node import CommandResult, Node, Outcome
 from pvefleet.core.remote_files import run_script
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import guard
 from pvefleet.engine.guard import GuardStatus
+from pvefleet.engine.journal_copies import read_lease
 from pvefleet.engine.run_context import OnNodes
 
 NO_CLUSTER_LOCK = "no node is quorate, so this run took no lock in /etc/pve; only per-node leases block other changes"
@@ -135,13 +129,11 @@ def _idle_seconds(lease: Lease, node: Node, outcome: Outcome[CommandResult]) -> 
             node.name, f"cannot acquire the run lease on {node.name}: {why}", hint=error.advice if error else ()
         )
     if result.exit == GuardStatus.HELD:
-        run, _epoch, owner, cluster = [*result.text.rstrip("\n").split("\t"), "", "", ""][:4]
-        judgement = compare_with_cluster(read_fingerprint(cluster), {node.name: lease.cluster}, [node.name])
-        raise (
-            _foreign_lease_error(node, run, owner, judgement)
-            if judgement.match is ClusterMatch.ANOTHER
-            else _held_error(node, run, owner)
-        )
+        held = read_lease(node.name, result.text)
+        judgement = compare_with_cluster(held.cluster, {node.name: lease.cluster}, [node.name])
+        if judgement.match is ClusterMatch.ANOTHER:
+            raise _foreign_lease_error(node, held.run, held.owner, judgement.reason)
+        raise _held_error(node, held.run, held.owner)
     if result.exit == GuardStatus.DISK:
         raise unwritable_error(node.name, "cannot acquire the run lease", result)
     if result.exit != GuardStatus.OK:
@@ -174,11 +166,11 @@ def _held_error(node: Node, run: str, owner: str) -> NotNow:
     return LeaseHeld(node.name, run, owner)
 
 
-def _foreign_lease_error(node: Node, run: str, owner: str, judgement: ClusterComparison) -> NodeUnfit:
+def _foreign_lease_error(node: Node, run: str, owner: str, reason: str) -> NodeUnfit:
     return NodeUnfit(
         node.name,
         f"{node.name} holds the lease of run {run}{f' of {owner}' if owner else ''}, which is from another cluster: "
-        f"{judgement.reason}",
+        f"{reason}",
         hint=pvefleet_step("release the lease (this changes nothing else)", TaskCall("run.clean --run", run)),
     )
 

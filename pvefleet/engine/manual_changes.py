@@ -153,7 +153,7 @@ class ManualChanges:
         recorded = self.recorded.get(target.key)
         if recorded and node.name in recorded.clocks:
             return recorded.clocks[node.name]
-        now = unix_time(self.facts.taken_at)
+        now = self.facts.polled_at
         elapsed = now - unix_time(recorded.at if recorded else self.started)
         return (int(node.machine.value.clock) if node.machine.or_none else now) - elapsed
 
@@ -181,7 +181,7 @@ def why_outdated(
 
 def seconds_since(timestamp: str, cluster: Cluster) -> int:
     """Return the seconds between *timestamp* and the poll of *cluster*."""
-    return abs(unix_time(cluster.taken_at) - unix_time(timestamp))
+    return abs(cluster.polled_at - unix_time(timestamp))
 
 
 @cached_per_facts

@@ -107,7 +107,7 @@ def observe_objects(cluster: Cluster, targets: Iterable[tuple[Step, Target]]) ->
 
 def clocks_of(cluster: Cluster) -> dict[str, int]:
     """Return the Unix time on each node at the poll."""
-    return {node.name: int(node.machine.value.clock) for node in cluster.responding_nodes if node.machine.or_none}
+    return {name: int(machine.clock) for name, machine in cluster.machines.items()}
 
 
 def sections_to_identify(step: Step, reads: Reads, *, before_action: bool) -> Reads:

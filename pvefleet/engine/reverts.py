@@ -112,4 +112,4 @@ def _undo_steps(lane: Lane, past: History, intents: Mapping[str, str]) -> Iterat
 
 
 def _has_taken_effect(cluster: Cluster, *, step: ActionStep, deadline: int) -> Verdict:
-    return MET if unix_time(cluster.taken_at) >= deadline else first_unmet(step.done, cluster)
+    return MET if cluster.polled_at >= deadline else first_unmet(step.done, cluster)
