@@ -131,22 +131,17 @@ def lease_idle_seconds(output: str) -> float:
 
 def start_journal_script(header: str, first: str) -> str:
     """Return the script that starts a journal and prunes old runs. Extra argument: a summary for the system log."""
-    return (
-        write_header_script(header, [first])
-        + 'logger -t pvefleet -- "$4" 2>/dev/null || true\n'
-        + _prune(CLOSED_PATTERN)
-    )
+    return f'{write_header_script(header, [first])}logger -t pvefleet -- "$4" 2>/dev/null || true\n{_PRUNE}'
 
 
-def _prune(closed: str) -> str:
-    """Return shell code that deletes old closed runs. It starts only a few processes, even for thousands of runs."""
-    return f"""\
+_PRUNE = f"""\
 [ ! -d {BASE}/runs ] || (
   cd {BASE}/runs && set -- * && [ $# -gt {MAX_KEPT_RUNS} ] && ls -r | tail -n +{MAX_KEPT_RUNS + 1} \
 | sed 's|$|/journal|' |
-    xargs -r -d '\\n' grep -lsE {shlex.quote(closed)} -- | sed 's|/journal$||' | xargs -r -d '\\n' rm -rf --
+    xargs -r -d '\\n' grep -lsE {shlex.quote(CLOSED_PATTERN)} -- | sed 's|/journal$||' | xargs -r -d '\\n' rm -rf --
 ) 2>/dev/null || true
 """
+"""Deletes old closed runs. It starts only a few processes, even for thousands of runs."""
 
 
 def write_header_script(header: str, lines: Sequence[str] = ()) -> str:

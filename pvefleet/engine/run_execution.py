@@ -11,11 +11,7 @@ from typing import Any
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import ExitCode, Interrupted, LocalFailure, NodeError, Superseded
 from pvefleet.core.task_call import TaskCall
-from pvefleet.engine import (
-    guard,
-    journal_copies,
-    reverts,
-)
+from pvefleet.engine import guard, journal_copies, reverts
 from pvefleet.engine.blockers import with_blocker_advice
 from pvefleet.engine.demands import reads_of, serving_from_one_poll
 from pvefleet.engine.identity_gates import with_identity_gates
@@ -26,12 +22,7 @@ from pvefleet.engine.object_states import Observation
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import CLOSED, RunEvent, RunReport, RunState
 from pvefleet.engine.run_advice import MAX_DIAGNOSED, find_leftovers, leading_to_rescue, without_repetition
-from pvefleet.engine.run_report import (
-    build_run_report,
-    leaves_nothing,
-    premise_of,
-    unreverted_settings,
-)
+from pvefleet.engine.run_report import build_run_report, leaves_nothing, premise_of, unreverted_settings
 from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.state_machine import History, Phase, Stopped
 from pvefleet.facts.observation import Unread
@@ -57,18 +48,14 @@ def execute_run(
     site, run, header = scheduler.context, scheduler.lease.run, scheduler.header
     scheduler.shown_steps.update(before.acted)
     steps = scheduler.number_steps(lanes)
+    reverting, premise = scheduler.reverts, premise_of(header, procedure)
     # The report of an undo or abort lists the run's original steps.
-    shown = lanes if goal is RunState.DONE else tuple(procedure.lanes(premise_of(header, procedure)))
+    shown = tuple(procedure.lanes(premise)) if reverting else lanes
     # An abort goes ahead without the nodes that are down already.
     watched = [node.name for node in scheduler.holders] if goal is RunState.CLEANED else header.nodes
-    scheduler.node_watch = NodeWatch.for_attempt(
-        watched,
-        shown,
-        step_history(scheduler.past),
-        switched_off=procedure.special_hosts.switched_off,
-        reverts=scheduler.reverts,
-    )
-    guarded = with_identity_gates(lanes, scheduler.expected, reverts=goal is not RunState.DONE)
+    past, switched_off = step_history(scheduler.past), procedure.special_hosts.switched_off
+    scheduler.node_watch = NodeWatch.for_attempt(watched, shown, past, switched_off=switched_off, reverts=reverting)
+    guarded = with_identity_gates(lanes, scheduler.expected, reverts=reverting)
     site.on_event(
         RunEvent(
             event="begun",
@@ -76,7 +63,7 @@ def execute_run(
             at=site.time.timestamp(),
             title=header.procedure,
             count=len(steps),
-            summary=f"{_SUMMARY_PREFIXES.get(goal, '')}{procedure.detailed_summary(premise_of(header, procedure))}",
+            summary=f"{_SUMMARY_PREFIXES.get(goal, '')}{procedure.detailed_summary(premise)}",
             over=len(before.ended.intersection(steps)),
         )
     )
@@ -96,7 +83,7 @@ def execute_run(
             if current_state is RunState.UNDONE and (leftovers := find_leftovers(shown, history, observe)):
                 # The journal keeps the result, so that run.show and run.list do not call the run undone.
                 why = with_leftovers(leftovers)
-            powered_off = procedure.special_hosts.switched_off if current_state is RunState.DONE else ()
+            powered_off = switched_off if current_state is RunState.DONE else ()
             scheduler.journal_awaited_guests(stops)
             still_leased = scheduler.journal_run_state(
                 current_state, why, summary=summary, over=current_state in CLOSED, switched_off=powered_off

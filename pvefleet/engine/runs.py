@@ -11,15 +11,7 @@ from typing import Any
 from pvefleet.core.errors import NotNow, Refused
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.node import Node
-from pvefleet.engine import (
-    guard,
-    journal_copies,
-    lease,
-    lease_storage,
-    manual_changes,
-    split_brain,
-    stopped_runs,
-)
+from pvefleet.engine import guard, journal_copies, lease, lease_storage, manual_changes, split_brain, stopped_runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.codec import decode, encode
 from pvefleet.engine.demands import Forecast
@@ -36,11 +28,7 @@ from pvefleet.engine.reports.runs import RunReport, RunState, TakenRisk
 from pvefleet.engine.review import Review, poll_for_review
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.run_execution import execute_run
-from pvefleet.engine.run_report import (
-    first_titles,
-    irreversible_steps,
-    premise_of,
-)
+from pvefleet.engine.run_report import first_titles, irreversible_steps, premise_of
 from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.stale_leases import take_lease
 from pvefleet.engine.state_machine import History, Phase

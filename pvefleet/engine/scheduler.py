@@ -271,7 +271,7 @@ class Scheduler:
         }
 
     def _unsafe_start(self, steps: Sequence[ActionStep]) -> Mapping[str, NotRun]:
-        """Check the starts that follow if *steps* give quorum. Return the answer to the first step that must not act."""
+        """Check the starts that follow if *steps* give quorum. Return the answer to the first blocked step."""
         for step in steps:
             if step.gives_quorum is None:
                 continue
@@ -428,10 +428,8 @@ class Scheduler:
         self._write_locally(entries)
         holders = [node for node in self.holders if node.name not in exclude]
         text = build_script([entry.line for entry in entries])
-        missed = []
-        for node, outcome in zip(
-            holders, self.context.run_script(holders, text, *self.lease.arguments(2)), strict=True
-        ):
+        outcomes, missed = self.context.run_script(holders, text, *self.lease.arguments(2)), []
+        for node, outcome in zip(holders, outcomes, strict=True):
             result = outcome.value
             if result is not None and result.exit == GuardStatus.STALE and node.name not in switched_off:
                 raise step_execution.superseded_error(node.name, result.text)
