@@ -132,11 +132,8 @@ def run_context_for(
             liveness.begin([entry for entry in fleet.entries if entry.name in presumed_down])
         polled = skip_direct_logins(expected_up, presumed_down) if needs_evidence else responsive
         cluster = observe(polled, reads, liveness, statements, hosts.qnetd_address)
-        if (
-            needs_evidence
-            and polled is not expected_up
-            and not expected.are_confirmed_down(cluster, names=presumed_down).met
-        ):
+        has_skipped_logins = needs_evidence and polled is not expected_up
+        if has_skipped_logins and not expected.are_confirmed_down(cluster, names=presumed_down).met:
             cluster = observe(expected_up, reads, liveness, statements, hosts.qnetd_address)
         if alive := {proof.node for proof in cluster.proofs if proof.alive} - seen_alive:
             seen_alive.update(alive)

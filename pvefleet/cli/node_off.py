@@ -89,11 +89,8 @@ class OffNodes:
 
 def establish_off(fleet: Fleet, planned: Planned, accepts: Sequence[Accept], *, may_ask: bool) -> OffNodes:
     """Use the statements of earlier runs, and then ask about each further node without which the plan would differ."""
-    cluster, entries, hosts = (
-        planned.facts,
-        {entry.name: entry for entry in fleet.entries},
-        planned.procedure.special_hosts,
-    )
+    cluster, hosts = planned.facts, planned.procedure.special_hosts
+    entries = {entry.name: entry for entry in fleet.entries}
     result = OffNodes(bmc_unreachable=[proof.node for proof in cluster.proofs if needs_statement_for_bmc(proof)])
     if planned.procedure.with_statements(()) is None:
         return result

@@ -46,9 +46,9 @@ def with_rescue_next(
     The rescue comes before the run's own advice, which would be refused for guests that have unreplicated data.
     *off* has the values of ``--off``, which a failover from the nodes that are *down* needs too.
     """
-    command: TaskCall | None = (
-        None if report.exit_code else call_feature("rescue_after_run", context.observe, nodes, down)
-    )
+    if report.exit_code:
+        return report
+    command: TaskCall | None = call_feature("rescue_after_run", context.observe, nodes, down)
     if not command:
         return report
     if command.task == "guest.failover":
@@ -165,9 +165,8 @@ def require_down(fleet: Fleet, run: str, names: Sequence[str], off: Sequence[str
     if not entries:
         return
     cluster, listed = fleet.facts(HA, EVIDENCE), [entry.name for entry in entries]
-    for node, standing in read_standing_statements(
-        fleet, cluster, [name for name in listed if name not in stated]
-    ).items():
+    unstated = [name for name in listed if name not in stated]
+    for node, standing in read_standing_statements(fleet, cluster, unstated).items():
         stated[node] = OperatorStatement(off_statement(node), standing.how)
         present_note(standing.description)
     evidence = gather_evidence(fleet, listed, statements_by_node=stated, facts=cluster)

@@ -13,6 +13,7 @@ from pvefleet.cli.run_review import discard_text
 from pvefleet.cli.views.present import present_note
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
+from pvefleet.core.formatting import selector_for
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import run_report, runs
 from pvefleet.engine.demands import poll_for
@@ -77,7 +78,7 @@ def retry_run(
 def _unfinished_guests(failed: KnownRun, lanes: Sequence[Lane], review: Review) -> list[int]:
     """Return the guests of the unfinished steps, except for replaced guests. Raise Refused if only those are left."""
     ended = step_history(failed.entries).ended
-    targets = list(targets_of(step for lane in lanes for step in lane.steps if step.id not in ended))
+    targets = list(targets_of(step for step in steps_of(lanes) if step.id not in ended))
     replaced = {
         target.vmid: why
         for step, target in targets
@@ -107,22 +108,16 @@ def _for_guests(procedure: Procedure[Any], vmids: Sequence[int]) -> Procedure[An
         if isinstance(value, Procedure):
             changes[option.name] = _for_guests(value, vmids)
         elif isinstance(value, str) and (option.name == "guests" or (option.name == "guest" and len(vmids) == 1)):
-            changes[option.name] = ",".join(map(str, vmids))
+            changes[option.name] = selector_for(vmids)
     return replace(procedure, **changes)  # type: ignore[type-var]
 
 
 def _with_new_losses(planned: Planned, *, review: Review) -> Planned:
     """Require a typed confirmation if the new plan discards anything that the failed run's consent did not cover."""
-    covered = {
-        target
-        for lane in review.lanes
-        for step in lane.steps
-        if step.id not in review.history.ended
-        for target in step.targets
-    }
-    covered -= review.changed.keys()
-    steps = (step for lane in planned.lanes for step in lane.steps)
-    new = [target for _, target in targets_of(steps) if target.access is Access.DISCARDS and target not in covered]
+    unfinished = (step for step in steps_of(review.lanes) if step.id not in review.history.ended)
+    covered = {target for _, target in targets_of(unfinished)} - review.changed.keys()
+    targets = (target for _, target in targets_of(steps_of(planned.lanes)))
+    new = [target for target in targets if target.access is Access.DISCARDS and target not in covered]
     if not new:
         return planned
     reasons = (review.changed.get(target, f"{target.label} was not part of the failed run") for target in new)

@@ -15,7 +15,7 @@ from pvefleet.cli.views.present import present_plan
 from pvefleet.cli.views.run import print_impact
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.core.formatting import count, in_parentheses, listed
+from pvefleet.core.formatting import count, in_parentheses, listed, selector_for
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import planning, run_report, runs
 from pvefleet.engine.journal import step_history
@@ -51,7 +51,7 @@ def plan_of_review(run: KnownRun, procedure: Procedure[Any], review: Review) -> 
         abort = next(step for step in closing_fix(header.id, run.fired_timers) if step.task != "run.resume")
     return PlanReport(
         cluster=header.cluster,
-        procedure=_COMMANDS[review.goal].split()[0],
+        procedure=TaskCall(_COMMANDS[review.goal]).task,
         steps=tuple(planning.planned_step(step, lane) for lane, step in review.remaining),
         findings=(),
         accepted=(),
@@ -68,7 +68,7 @@ def plan_of_review(run: KnownRun, procedure: Procedure[Any], review: Review) -> 
 def discard_text(targets: Iterable[Target]) -> str:
     """Return the confirmation text for discarding changed objects, if the procedure has no text of its own."""
     vmids = sorted({target.vmid for target in targets})
-    guests = ",".join(map(str, vmids)) if len(vmids) <= _LINES_SHOWN else count(len(vmids), "guest")
+    guests = selector_for(vmids) if len(vmids) <= _LINES_SHOWN else count(len(vmids), "guest")
     return f"discard changes to {guests or 'all guests'}"
 
 

@@ -101,19 +101,15 @@ def _select_run(fleet: Fleet, known: KnownRuns, run: str) -> KnownRun | RunNoteR
 
 def run_details(context: RunContext, known_run: KnownRun, *, unreachable: Sequence[str] = ()) -> ShownRun:
     """Return the report of a run from its journal. *unreachable* are those of its nodes that did not respond."""
-    notes = (
-        [known_run.judgement.reason]
-        if known_run.judgement.match is ClusterMatch.NOT_KNOWN and not known_run.closed
-        else []
-    )
+    is_doubtful = known_run.judgement.match is ClusterMatch.NOT_KNOWN and not known_run.closed
+    notes = [known_run.judgement.reason] if is_doubtful else []
     if known_run.is_runbook:
         report: RunReport = call_feature("report_runbook", known_run)
     else:
         procedure = stored_procedure(known_run)
-        report = run_report.build_run_report(
-            known_run.header, known_run.entries, runs.lanes_of(known_run.header, procedure), procedure
-        )
-        report = with_fired_timers(report, runs.lanes_of(known_run.header, procedure), known_run.fired_timers)
+        lanes = runs.lanes_of(known_run.header, procedure)
+        report = run_report.build_run_report(known_run.header, known_run.entries, lanes, procedure)
+        report = with_fired_timers(report, lanes, known_run.fired_timers)
         notes += report.notes
         if report.state in (RunState.STUCK, RunState.STOPPED) and not known_run.fired_timers:
             report = with_way_on(report, known_run, procedure, context, unreachable)
@@ -122,31 +118,25 @@ def run_details(context: RunContext, known_run: KnownRun, *, unreachable: Sequen
         report = replace(report, advice=advice, next_command=TaskCall("run.clean --run", report.id))
         notes.append(f"the guests of this run were rescued by run {rescuer}")
     if report.state is RunState.RUNNING:
-        report, notes = _annotate_unfinished(
-            report, journal_copies.is_active_locally(context.runs_dir, known_run.header.id), notes
-        )
+        report, note = _annotate_unfinished(report, journal_copies.is_active_locally(context.runs_dir, report.id))
+        notes.append(note)
     fields = {name: getattr(report, name) for name in RunReport.__dataclass_fields__}
     fields["notes"] = tuple(notes)
     return ShownRun(**fields)
 
 
-def _annotate_unfinished(report: RunReport, alive: bool | None, notes: list[str]) -> tuple[RunReport, list[str]]:
-    """Return the report of an unfinished run, and *notes* plus a note on its process. *alive* is None if unknown.
+def _annotate_unfinished(report: RunReport, alive: bool | None) -> tuple[RunReport, str]:
+    """Return the report of an unfinished run, and a note on its process. *alive* is None if unknown.
 
     The report of a run whose process is still alive suggests pausing the run instead of resuming it.
     """
     if alive is None:
-        return report, [*notes, f"the run may still be active; only the workstation of {report.owner} can tell"]
+        return report, f"the run may still be active; only the workstation of {report.owner} can tell"
     if not alive:
-        return report, [*notes, "the pvefleet process of this run has exited"]
-    pause_hint, show_command = (
-        pvefleet_step("pause the run before its next step", TaskCall("run.pause", report.id)),
-        TaskCall("run.show", report.id),
-    )
-    return replace(report, advice=(pause_hint, suggest(show_command)), next_command=show_command), [
-        *notes,
-        "the run is still in progress",
-    ]
+        return report, "the pvefleet process of this run has exited"
+    pause = pvefleet_step("pause the run before its next step", TaskCall("run.pause", report.id))
+    show = TaskCall("run.show", report.id)
+    return replace(report, advice=(pause, suggest(show)), next_command=show), "the run is still in progress"
 
 
 def _note_report(fleet: Fleet, known: KnownRuns, message: str) -> RunNoteReport:
@@ -218,9 +208,8 @@ def clean_run(
     """
     known = journal_copies.read_runs(run_context_for(fleet), run)
     if not run:
-        open_ids = {known_run.header.id for known_run in known.runs if not known_run.closed} | {
-            claim.run for claim in known.leases
-        }
+        open_ids = {known_run.header.id for known_run in known.runs if not known_run.closed}
+        open_ids |= {claim.run for claim in known.leases}
         if len(open_ids) > 1:
             raise UsageError(
                 f"{len(open_ids)} runs are open", hint=f"select a run with --run: {', '.join(sorted(open_ids))}"

@@ -36,9 +36,8 @@ def node_evidence(fleet: Fleet, *, confirm: str, reason: str) -> EvidenceReport:
     monitor = LivenessMonitor(fleet, every=QUERY_TIMEOUT)
     monitor.begin([entry])
     cluster, minimum = fleet.facts(HA, EVIDENCE), required_level(fleet, entry)
-    found = gather_evidence(fleet, [entry.name], statements_by_node=statements, facts=cluster, monitor=monitor)[
-        entry.name
-    ]
+    evidence = gather_evidence(fleet, [entry.name], statements_by_node=statements, facts=cluster, monitor=monitor)
+    found = evidence[entry.name]
     monitor.stop()
     proof = evaluate_evidence(found, minimum)
     if proof.alive:

@@ -135,17 +135,17 @@ class LivenessMonitor:
     def keep_running(self) -> None:
         """Keep probing until :meth:`stop`, even without requests, because a step may outlast the idle timeout."""
         self._keep_running = True
-        for watch in self._probes.values():
-            watch.wake(until_stopped=True)
-        for reading in self._bmcs.values():
-            reading.wake(until_stopped=True)
+        for query in self._queries:
+            query.wake(until_stopped=True)
 
     def stop(self) -> None:
         """Stop probing."""
-        for watch in self._probes.values():
-            watch.stop()
-        for reading in self._bmcs.values():
-            reading.stop()
+        for query in self._queries:
+            query.stop()
+
+    @property
+    def _queries(self) -> tuple[BackgroundQuery[Any], ...]:
+        return *self._probes.values(), *self._bmcs.values()
 
     def _observations_of(
         self, name: str, found: Mapping[str, RoundResults], power: Sequence[PowerReading]
