@@ -11,7 +11,7 @@ from invoke.util import helpline
 from pvefleet.cli.command_line import HELP, SHORT_NAMES
 from pvefleet.cli.guesses.topics import TOPICS
 from pvefleet.cli.task_list import tasks_by_group
-from pvefleet.core.errors import EXIT_CODE_MEANINGS, ExitCode
+from pvefleet.core.errors import EXIT_CODE_MEANINGS
 
 _FIRST_COMMANDS = ("cluster.discover", "status", "cluster.check", "emergency", "explain", "demo")
 _SUBJECT_ORDER = ("cluster", "node", "guest", "ha", "replication", "snapshot", "runbook", "run", "lab")
@@ -56,7 +56,6 @@ class OverviewReport:
         topics: the subjects without a command of their own, each with the command line that shows it.
         options: the options that most commands accept.
         exit_codes: each exit code with its meaning.
-        exit_code: 0.
     """
 
     first_commands: tuple[tuple[str, str], ...]
@@ -65,7 +64,6 @@ class OverviewReport:
     topics: tuple[tuple[str, str], ...]
     options: tuple[tuple[str, str], ...]
     exit_codes: tuple[tuple[str, str], ...]
-    exit_code: ExitCode = ExitCode.OK
 
 
 def overview(tasks: Collection, core_options: Names[str]) -> OverviewReport:

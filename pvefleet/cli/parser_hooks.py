@@ -13,7 +13,6 @@ from pvefleet.cli.error_output import exit_after_error
 from pvefleet.cli.process import running_program
 from pvefleet.cli.task_list import print_help_page, show_list, task_help, tasks_by_group
 from pvefleet.core.errors import ExitCode, PvefleetError
-from pvefleet.core.program import PROGRAM
 
 
 def install_parser_hooks(program: Any, tasks: Collection) -> None:
@@ -35,7 +34,7 @@ def install_parser_hooks(program: Any, tasks: Collection) -> None:
 
     tokens = _without_help_request(program, tasks)
     if tokens and tokens[0] in tasks_by_group(tasks) and all(token in ("-h", "--help") for token in tokens[1:]):
-        show_list(tasks, tokens[0], PROGRAM)
+        show_list(tasks, tokens[0])
     hosts = program.args[HOSTS].value if HOSTS in program.args else None
     try:
         program.core.unparsed[:] = rewrite_for_invoke(tokens, tasks, core, hosts or "")
@@ -112,7 +111,7 @@ def hook_stock_program(module: str, tasks: Collection) -> None:
         return
     install_parser_hooks(program, tasks)
     if module == "fabric.main" and (group := _group_to_list(program)) is not None:
-        show_list(tasks, group, PROGRAM)
+        show_list(tasks, group)
 
 
 def _group_to_list(program: Any) -> str | None:

@@ -39,17 +39,5 @@ def _with_line_until_first(reports: Iterator[Any], line: Callable[[], AbstractCo
 def _progress_line(fleet: Fleet) -> AbstractContextManager[None]:
     if fleet.environment.variables.get("TERM") in _DUMB_TERMINALS:
         return nullcontext()
-
-    def text(seconds: float, room: int) -> str:
-        waits = fleet.waits.now()
-        return waiting_line(
-            asked=len(waits.asked),
-            answered=waits.answered,
-            awaited=waits.awaited,
-            probed=waits.probed,
-            busy=waits.busy,
-            seconds=seconds,
-            width=room,
-        )
-
-    return live_line(text, fleet.environment.monotonic)
+    clock = fleet.environment.monotonic
+    return live_line(lambda seconds, width: waiting_line(fleet.waits.now(), seconds, width), clock)

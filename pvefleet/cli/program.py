@@ -17,7 +17,7 @@ from pvefleet.cli.parser_hooks import install_parser_hooks, show_overview, take_
 from pvefleet.cli.scope import LOCAL_SETTING
 from pvefleet.cli.task_list import show_list
 from pvefleet.core.errors import ExitCode
-from pvefleet.core.program import NAME, PROGRAM
+from pvefleet.core.program import NAME
 from pvefleet.core.release import VERSION
 
 EXECUTOR = "pvefleet.cli.executor.FleetExecutor"
@@ -66,7 +66,7 @@ class Program(invoke.Program):
         """Handle ``--list``. Invoke still prints lists of another format or depth."""
         requested = self.args.list.value
         if requested and self.args["list-format"].value == "flat" and not self.args["list-depth"].value:
-            show_list(self.collection, "" if requested is True else requested, PROGRAM)
+            show_list(self.collection, "" if requested is True else requested)
         super().parse_cleanup()
         if not self.tasks and not self.core.remainder:
             self.print_help()

@@ -19,6 +19,7 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.task_call import TaskCall
 from pvefleet.core.task_traits import TaskTraits
 
+_NODE_HELP = "The nodes to act on; also given as arguments or with -H."
 _RECORD_HELP = "Save a support bundle for a bug report: the nodes' output, in this new directory."
 _ANONYMIZE_HELP = "With --record: replace names, addresses and free text with pseudonyms."
 _NO_ANONYMIZE_HELP = "Not supported by this command, which records journal messages."
@@ -164,7 +165,8 @@ class TaskDefinition(Task[Any]):
         self.help = texts
         if self.takes_node_argument:
             arguments = [option for option in arguments if option.name != NODE_ARGUMENT]
-            arguments.insert(self.positional_names.index(NODE_ARGUMENT), self._node_argument())
+            node = Argument(names=(NODE_ARGUMENT,), default="", help=_NODE_HELP, positional=True)
+            arguments.insert(self.positional_names.index(NODE_ARGUMENT), node)
         if self.records:
             arguments += [
                 Argument(names=("record",), help=_RECORD_HELP),
@@ -196,10 +198,6 @@ class TaskDefinition(Task[Any]):
             if alias := self.option_aliases.get(argument.names[0]):
                 argument.names += (alias,)
         return arguments
-
-    def _node_argument(self) -> Argument:
-        text = "The nodes to act on; also given as arguments or with -H."
-        return Argument(names=(NODE_ARGUMENT,), default="", help=text, positional=True)
 
     def check_required_options(self, options: Mapping[str, Any]) -> None:
         """Raise UsageError if a required option is missing. Invoke only enforces positional arguments."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from inspect import getdoc
 from types import ModuleType
 from typing import Any, NoReturn
@@ -16,7 +16,7 @@ from invoke.util import helpline
 
 from pvefleet.cli.error_output import exit_after_error
 from pvefleet.cli.task_definition import TaskDefinition, usage_line
-from pvefleet.core.errors import ExitCode, UsageError
+from pvefleet.core.errors import UsageError
 from pvefleet.core.formatting import suggest_similar
 from pvefleet.core.program import with_program_name
 
@@ -28,14 +28,10 @@ class TaskListReport:
     Attributes:
         tasks: each task with its description, the everyday tasks first.
         groups: the further lists: groups with their descriptions, or the subjects of a group with their tasks.
-        program: the name of the program, as the operator types it.
-        exit_code: 0.
     """
 
     tasks: tuple[tuple[str, str], ...]
     groups: tuple[tuple[str, str], ...]
-    program: str = "pvefleet"
-    exit_code: ExitCode = ExitCode.OK
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,13 +42,11 @@ class TaskHelpReport:
         usage: the task's name and positional arguments.
         text: the lines of the task's docstring.
         options: each option with its help text.
-        exit_code: 0.
     """
 
     usage: str
     text: tuple[str, ...]
     options: tuple[tuple[str, str], ...]
-    exit_code: ExitCode = ExitCode.OK
 
 
 def collection_of(main: ModuleType, *others: ModuleType) -> Collection:
@@ -88,10 +82,10 @@ def task_list(root: Collection, name: str = "") -> TaskListReport:
     return TaskListReport(tuple(groups[name].items()), subjects)
 
 
-def show_list(root: Collection, name: str, program: str) -> NoReturn:
+def show_list(root: Collection, name: str) -> NoReturn:
     """Print the result of :func:`task_list` and exit."""
     try:
-        print_help_page(replace(task_list(root, name), program=program))
+        print_help_page(task_list(root, name))
     except UsageError as error:
         raise exit_after_error(error) from error
     raise Exit

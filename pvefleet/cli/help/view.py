@@ -77,8 +77,8 @@ def print_task_list(report: TaskListReport, console: Console) -> None:
     """Print the tasks, and below them the groups that have their own list."""
     _print_definitions(console, report.tasks, report.groups)
     if report.groups:
-        console.print(f"List the commands of a group:  {report.program} help {report.groups[0][0]}")
-    console.print(f"Show the options of a command: {report.program} help {report.tasks[0][0]}")
+        console.print(f"List the commands of a group:  {PROGRAM} help {report.groups[0][0]}")
+    console.print(f"Show the options of a command: {PROGRAM} help {report.tasks[0][0]}")
 
 
 def print_task_help(report: TaskHelpReport, console: Console) -> None:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from dataclasses import replace
 from typing import Any
 
+from pvefleet.cli.views.output import set_within
 from pvefleet.core.advice import Fix, NextStep, fix_text, hint_text
 from pvefleet.core.task_call import TaskCall
 from pvefleet.core.task_traits import traits_of
@@ -17,14 +17,9 @@ SELECTED_CLUSTER: ContextVar[str] = ContextVar("selected_cluster", default="")
 _SELECT_A_SOURCE = ("--offline", "--replay", "-H", "--hosts")
 
 
-@contextmanager
-def selected_cluster(name: str) -> Iterator[None]:
+def selected_cluster(name: str) -> AbstractContextManager[None]:
     """Make the commands that the block prints select the cluster *name*, unless *name* is empty."""
-    token = SELECTED_CLUSTER.set(name)
-    try:
-        yield
-    finally:
-        SELECTED_CLUSTER.reset(token)
+    return set_within(SELECTED_CLUSTER, name)
 
 
 def with_cluster_selection(command: str) -> str:

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from enum import StrEnum
+from typing import TypeVar
+
+T = TypeVar("T")
 
 
 class Output(StrEnum):
@@ -26,13 +29,18 @@ PLAN_OUTPUT = ContextVar("plan_output", default=Output.TABLES)
 
 
 @contextmanager
-def plan_format(output: Output) -> Iterator[None]:
-    """Apply a task's ``-o wide`` to the plans that the task shows while it runs."""
-    token = PLAN_OUTPUT.set(Output.WIDE if output is Output.WIDE else Output.TABLES)
+def set_within(variable: ContextVar[T], value: T) -> Iterator[None]:
+    """Give *variable* the *value* until the block ends."""
+    token = variable.set(value)
     try:
         yield
     finally:
-        PLAN_OUTPUT.reset(token)
+        variable.reset(token)
+
+
+def plan_format(output: Output) -> AbstractContextManager[None]:
+    """Apply a task's ``-o wide`` to the plans that the task shows while it runs."""
+    return set_within(PLAN_OUTPUT, Output.WIDE if output is Output.WIDE else Output.TABLES)
 
 
 PARENT_CLUSTER_VARIABLE = "PVEFLEET_PARENT_CLUSTER"
@@ -41,11 +49,6 @@ PARENT_CLUSTER: ContextVar[str | None] = ContextVar("parent_cluster", default=No
 """The value of that variable; None if the operator has started the command."""
 
 
-@contextmanager
-def inherited_output(variables: Mapping[str, str]) -> Iterator[None]:
+def inherited_output(variables: Mapping[str, str]) -> AbstractContextManager[None]:
     """Print as a step of a runbook, if the environment *variables* say that a runbook has started the task."""
-    token = PARENT_CLUSTER.set(variables.get(PARENT_CLUSTER_VARIABLE))
-    try:
-        yield
-    finally:
-        PARENT_CLUSTER.reset(token)
+    return set_within(PARENT_CLUSTER, variables.get(PARENT_CLUSTER_VARIABLE))

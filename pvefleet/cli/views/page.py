@@ -10,9 +10,9 @@ from typing import Any
 from jinja2 import Environment, FunctionLoader, StrictUndefined
 from rich.text import Text
 
-from pvefleet.cli.views.cluster_selection import with_cluster_selection
+from pvefleet.cli.views.cluster_selection import with_selection_in
 from pvefleet.cli.views.finding_groups import group_findings
-from pvefleet.core.advice import Fix, fix_parts
+from pvefleet.core.advice import fix_parts
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import duration
 from pvefleet.core.release import VERSION
@@ -31,16 +31,11 @@ def page(template: str, **values: Any) -> str:
     )
     environment.filters |= {
         "duration": duration,
-        "fix_parts": _fix_parts,
+        "fix_parts": lambda fix: fix_parts(with_selection_in(fix)),
         "grouped": _grouped,
         "styled_parts": _styled_parts,
     }
     return environment.get_template(template).render(values, version=VERSION)
-
-
-def _fix_parts(fix: Fix) -> list[tuple[str, bool]]:
-    """Return the paragraphs and commands of *fix*, as the terminal prints them."""
-    return [(with_cluster_selection(text) if is_command else text, is_command) for text, is_command in fix_parts(fix)]
 
 
 def _grouped(findings: Sequence[Finding]) -> list[Finding]:

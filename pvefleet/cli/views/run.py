@@ -65,7 +65,7 @@ _METHODS = {
     "may start": "may start at boot",
 }
 """Labels for the values of ``GuestMove.how``, which are fixed in JSON."""
-SUCCEEDED = frozenset({"done", "already", "skipped"})
+SUCCEEDED = PASSED
 FAILED = frozenset({"paused", "refused", "stuck"})
 _RANKS = {
     phase: rank for rank, phase in enumerate(("skipped", "already", "done", "waiting", "paused", "refused", "stuck"))
@@ -76,8 +76,8 @@ MANY_STEPS = 20
 _REASONS_SHOWN = 5
 _PARTLY_UNDONE = ("not fully undone", "warn")
 _CLOSED_SHOWN = 15
-_UNNAMED = "this host"
 """The number of closed runs in a list, limited so that the newest run stays on the screen."""
+_UNNAMED = "this host"
 _STATE_STYLE = {
     RunState.DONE: "good",
     RunState.UNDONE: "good",
@@ -159,10 +159,6 @@ def print_impact(lines: Sequence[str], console: Console) -> None:
     """Print what a change means for the guests. This comes last in a plan, so that it is visible at the prompt."""
     for number, line in enumerate(lines):
         print_labeled("Impact: " if number == 0 else "        ", "warn", Text(line), console)
-
-
-def _summary_with_cluster(report: PlanReport | RunReport) -> Text:
-    return Text.assemble(_summary(report), (in_parentheses(report.cluster), "title"))
 
 
 def _summary(report: PlanReport | RunReport | RunRow) -> str:
@@ -311,7 +307,8 @@ def print_run(report: RunReport, console: Console) -> None:
     The steps and the accepted risks were on the screen a moment ago, so only ``run.show`` lists them.
     """
     label, style = _PARTLY_UNDONE if report.not_undone else (report.state.words, _style(report.state))
-    print_labeled(f"{label}: ", style, _summary_with_cluster(report), console)
+    summary = Text.assemble(_summary(report), (in_parentheses(report.cluster), "title"))
+    print_labeled(f"{label}: ", style, summary, console)
     took = "" if report.seconds is None else f", duration {duration(report.seconds)}"
     if not is_resumed_by_runbook(report):
         console.print(Text.assemble(("run ", "title"), f"{report.id}  {report.procedure}{took}"))

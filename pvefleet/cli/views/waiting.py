@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from math import ceil
 
 from pvefleet.core.formatting import duration, listed, named
+from pvefleet.transport.waiting import WaitSnapshot
 
 _NAME_ALL_UP_TO = 8
 """Up to this number of nodes, all nodes are named."""
@@ -13,25 +14,10 @@ _MAX_NAMES = 2
 """The number of awaited nodes that are named in a larger cluster."""
 
 
-def waiting_line(
-    *,
-    asked: int,
-    answered: Sequence[str],
-    awaited: Sequence[str],
-    probed: Sequence[str],
-    seconds: float,
-    width: int,
-    busy: Sequence[tuple[str, float]] = (),
-) -> str:
-    """Return the status line, at most *width* columns wide. It is empty until a node has been contacted.
-
-    Args:
-        asked: the number of nodes contacted, including nodes that have failed and are no longer awaited.
-        probed: nodes that may be down and are being probed.
-        seconds: the elapsed time.
-        busy: awaited nodes that are busy, each with its extended timeout in seconds.
-    """
-    text, timeouts = "", dict(busy)
+def waiting_line(waits: WaitSnapshot, seconds: float, width: int) -> str:
+    """Return the status line after *seconds*, at most *width* columns wide. It is empty until a node is contacted."""
+    asked, answered, awaited, probed = len(waits.asked), waits.answered, waits.awaited, waits.probed
+    text, timeouts = "", dict(waits.busy)
     for max_names in (_NAME_ALL_UP_TO, _MAX_NAMES, 0) if asked <= _NAME_ALL_UP_TO else (_MAX_NAMES, 0):
         parts = []
         if answered:

@@ -58,13 +58,8 @@ class Kind(str):
     ) -> Kind:
         """Return the kind with this code."""
         kind = super().__new__(cls, code)
-        kind.name, kind.meaning, kind.fix, kind.acceptable, kind.per_subject = (
-            name,
-            meaning,
-            fix,
-            acceptable,
-            per_subject,
-        )
+        kind.name, kind.meaning, kind.fix = name, meaning, fix
+        kind.acceptable, kind.per_subject = acceptable, per_subject
         kind.report_once, kind.routine, kind.fails = report_once, routine, fails
         return kind
 

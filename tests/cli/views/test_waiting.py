@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import pytest
 
 from pvefleet.cli.views.waiting import waiting_line
+from pvefleet.transport.waiting import WaitSnapshot
 
 PVE = [f"pve{number:02}" for number in range(1, 33)]
 
@@ -14,7 +15,8 @@ PVE = [f"pve{number:02}" for number in range(1, 33)]
 def line(
     asked: int, answered: Sequence[str], awaited: Sequence[str], *, sought: Sequence[str] = (), room: int = 79
 ) -> str:
-    return waiting_line(asked=asked, answered=answered, awaited=awaited, probed=sought, seconds=3.9, width=room)
+    waits = WaitSnapshot(tuple(PVE[:asked]), tuple(answered), tuple(awaited), tuple(sought))
+    return waiting_line(waits, 3.9, room)
 
 
 @pytest.mark.parametrize(
@@ -48,16 +50,13 @@ def test_waiting_line_replaces_long_node_names_with_counts_and_never_wraps() -> 
 
 
 def test_waiting_line_shows_the_elapsed_time_only_after_the_first_second() -> None:
-    lines = [
-        waiting_line(asked=1, answered=(), awaited=["pve01"], probed=(), seconds=seconds, width=79)
-        for seconds in (0.6, 1.2, 700)
-    ]
+    waits = WaitSnapshot(asked=("pve01",), awaited=("pve01",))
+    lines = [waiting_line(waits, seconds, 79) for seconds in (0.6, 1.2, 700)]
     assert lines == ["waiting for pve01", "waiting for pve01 (1 s)", "waiting for pve01 (11m)"]
 
 
 def test_waiting_line_shows_a_busy_node_with_its_extended_timeout() -> None:
-    shown = waiting_line(
-        asked=3, answered=["pve01"], awaited=PVE[1:3], probed=[], busy=[("pve02", 42.5)], seconds=9.0, width=100
-    )
+    waits = WaitSnapshot(tuple(PVE[:3]), answered=("pve01",), awaited=("pve02", "pve03"), busy=(("pve02", 42.5),))
+    shown = waiting_line(waits, 9.0, 100)
 
     assert shown == "pve01 responded; waiting for pve03; high load on pve02, waiting up to 43 s (9 s)"
