@@ -299,12 +299,12 @@ class Scheduler:
             except Refused as refused:
                 failures[name] = refused.message
                 continue
+            node = self.context.nodes[name]
+            self.holders = (*self.holders, node)
             self.header = replace(self.header, nodes=tuple(dict.fromkeys((*self.header.nodes, name))))
             self.rewrite_header()
-            node = self.context.nodes[name]
             copy = guard.write_header_script(self.header.line, [entry.line for entry in self.journal])
             self.context.run_script([node], copy, *self.lease.arguments())
-            self.holders = (*self.holders, node)
         return failures
 
     def rewrite_header(self) -> None:
