@@ -57,7 +57,9 @@ _PHASES = {
 }
 _METHODS = {
     "short stop": "restart",
+    "short stop, by HA": "restart, by HA",
     "while off": "offline",
+    "while off, by HA": "offline, by HA",
     "off, stays": "stays stopped",
     "runs already": "already running",
     "started": "start",
@@ -232,7 +234,11 @@ def print_moves(guests: Sequence[GuestMove], console: Console) -> None:
             guest.source,
             guest.target,
             "" if guest.copy_age is None else span(guest.copy_age),
-            *((_method(guest.how),) if draining else (_data_loss(guest), "yes" if guest.starts else "no")),
+            *(
+                (_METHODS.get(guest.how, guest.how),)
+                if draining
+                else (_data_loss(guest), "yes" if guest.starts else "no")
+            ),
         ]
         for guest in moving
     ]
@@ -284,11 +290,6 @@ def _loss_since_backup(guest: GuestMove) -> Cell:
     if guest.lost is None:
         return ""
     return (f"up to {span(guest.lost)}", "warn") if guest.lost else ("none", "good")
-
-
-def _method(how: str) -> str:
-    method, comma, rest = how.partition(", by HA")
-    return f"{_METHODS.get(method, method)}{comma}{rest}"
 
 
 def _data_loss(guest: GuestMove) -> Cell:
