@@ -7,6 +7,7 @@ While HA ignores its resources, a node starts every guest that has ``onboot: 1``
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 
 from pvefleet.core.formatting import listed
@@ -81,7 +82,7 @@ def clear_step(guests: Sequence[ClusterGuest]) -> ActionStep:
         Command(guest.node, (PROGRAMS[guest.type], "set", str(guest.vmid), "--onboot", "0"), _COMMAND_TIMEOUT)
         for guest in guests
     )
-    return _step("onboot/clear", "clear", guests, commands, onboot=False, revert=Revert.on_abort(restore_step(guests)))
+    return replace(_step(guests, commands, onboot=False), revert=Revert.on_abort(restore_step(guests)))
 
 
 def restore_step(guests: Sequence[ClusterGuest]) -> ActionStep:
@@ -95,22 +96,14 @@ def restore_step(guests: Sequence[ClusterGuest]) -> ActionStep:
         )
         for guest in guests
     )
-    return _step("onboot/restore", "restore", guests, commands, onboot=True, atomic=True)
+    return replace(_step(guests, commands, onboot=True), atomic=True)
 
 
-def _step(
-    id: str,
-    verb: str,
-    guests: Sequence[ClusterGuest],
-    commands: tuple[Command, ...],
-    *,
-    onboot: bool,
-    revert: Revert | None = None,
-    atomic: bool = False,
-) -> ActionStep:
+def _step(guests: Sequence[ClusterGuest], commands: tuple[Command, ...], *, onboot: bool) -> ActionStep:
+    verb = "restore" if onboot else "clear"
     names = [f"{TYPE_LABELS[guest.type]} {guest.vmid}" for guest in guests]
     return ActionStep(
-        id=id,
+        id=f"onboot/{verb}",
         title=f"{verb} onboot of {listed(names)}, which HA keeps stopped",
         gate=(),
         parallel=True,
@@ -118,8 +111,6 @@ def _step(
         act=commands,
         done=(partial(_has_onboot, vmids=tuple(guest.vmid for guest in guests), onboot=onboot),),
         timeout=_COMMAND_TIMEOUT,
-        revert=revert,
-        atomic=atomic,
     )
 
 

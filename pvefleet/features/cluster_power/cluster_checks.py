@@ -12,7 +12,6 @@ from functools import partial
 from pvefleet.core.formatting import count, listed
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
 from pvefleet.features.guests.steps import gates
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.guests.steps.start_stop import GuestStart
 from pvefleet.features.maintenance import unplanned_guests
 from pvefleet.model import cluster_health
@@ -82,13 +81,13 @@ def guests_are_off(cluster: Cluster, *, guests: Sequence[ClusterGuest], boots: B
             return unmet(f"the running guests on {guest.node} could not be read")
         if runs.is_no:
             continue
-        task = task_on(cluster, node=guest.node, task=f"guest-{guest.vmid}")
+        task = task_on(cluster, node=guest.node, task=guest.place.task)
         if task is not None and task.failure:
-            failed.append(f"{guest_label(guest)} did not shut down: {task.failure}")
+            failed.append(f"{guest.place.label} did not shut down: {task.failure}")
         else:
             waiting.append(guest.vmid)
     if waiting:
-        tasks = [(guest.node, f"guest-{guest.vmid}") for guest in guests]
+        tasks = [(guest.node, guest.place.task) for guest in guests]
         return _while_tasks_run(cluster, tasks, f"{count(len(waiting), 'guest')} still running: {listed(waiting)}")
     return failed_permanently("; ".join(failed)) if failed else MET
 
@@ -105,7 +104,7 @@ def all_guests_running(cluster: Cluster, *, guests: Sequence[ClusterGuest], key:
             continue
         task = task_on(cluster, node=guest.node, task=start_task_name(guest, key))
         if task is not None and task.failure:
-            failed.append(f"{guest_label(guest)} failed to start: {task.failure}")
+            failed.append(f"{guest.place.label} failed to start: {task.failure}")
         else:
             waiting.append(guest.vmid)
     if waiting:
@@ -132,11 +131,6 @@ def unmoved_guests_run_nowhere_else(cluster: Cluster, *, starts: Sequence[GuestS
 def start_task_name(guest: ClusterGuest, key: str) -> str:
     """Return the name of a guest's start task. *key* separates it from failed tasks of other runs."""
     return f"start-{guest.vmid}{key and '-'}{key}"
-
-
-def guest_label(guest: ClusterGuest) -> str:
-    """Return a guest's label in messages: ``VM 100 on pve01``."""
-    return f"{TYPE_LABELS[guest.type]} {guest.vmid} on {guest.node}"
 
 
 def cluster_has_formed(cluster: Cluster, *, except_nodes: Collection[str] = ()) -> Verdict:

@@ -14,9 +14,8 @@ from pvefleet.engine.reports.runs import RunState
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, VerificationStep
 from pvefleet.features.cluster_power import cluster_checks
 from pvefleet.features.cluster_power.cluster_checks import BootIds
-from pvefleet.features.cluster_power.startup_order import ClusterGuest, StartGroup, describe_order, group_name
+from pvefleet.features.cluster_power.startup_order import StartGroup, group_name, provider_level
 from pvefleet.features.guests.steps import guest_state, start_stop
-from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.maintenance import node_outage
 from pvefleet.model import cluster_health
@@ -61,7 +60,7 @@ def shutdown_step(
     """
     guests = group.guests
     return start_stop.stop_step(
-        {_place(guest): guest.startup.shutdown_timeout for guest in guests},
+        {guest.place: guest.startup.shutdown_timeout for guest in guests},
         id=f"down/{group_name(group)}",
         title=f"shut down {_shown(group)}",
         gate=gate,
@@ -91,7 +90,7 @@ def start_step(
     """
     guests = group.guests
     starts = tuple(
-        start_stop.start_after_boot(_place(guest), task=cluster_checks.start_task_name(guest, key)) for guest in guests
+        start_stop.start_after_boot(guest.place, task=cluster_checks.start_task_name(guest, key)) for guest in guests
     )
     return start_stop.start_step(
         starts,
@@ -114,11 +113,10 @@ def start_step(
 
 
 def _shown(group: StartGroup) -> str:
-    return f"{count(len(group.guests), 'guest')} {describe_order(group)}"
-
-
-def _place(guest: ClusterGuest) -> PlacedGuest:
-    return PlacedGuest(guest.vmid, guest.type, guest.node)
+    guests = count(len(group.guests), "guest")
+    if provider_level(group):
+        return f"{guests} providing a storage or the QDevice"
+    return f"{guests} without a startup order" if group.order is None else f"{guests} with startup order {group.order}"
 
 
 def idle_step(boots: BootIds) -> VerificationStep:

@@ -11,7 +11,6 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
 from pvefleet.features.guest_power import was_running
 from pvefleet.features.guests.selector import ALL_GUESTS
-from pvefleet.features.guests.startup import startup_of
 from pvefleet.model.cluster import Cluster
 
 _MAX_RECORD_AGE = 3600.0
@@ -39,9 +38,4 @@ def running_before(
             unknown.append(name)
         else:
             vmids.update(choice.vmids)
-    guests = tuple(
-        ClusterGuest(guest.vmid, guest.type, guest.node, guest.known_name, startup_of(guest.conf))
-        for guest in inventory.guests
-        if guest.vmid in vmids
-    )
-    return guests, tuple(unknown)
+    return tuple(ClusterGuest.of(guest) for guest in inventory.guests if guest.vmid in vmids), tuple(unknown)

@@ -42,7 +42,6 @@ from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.features.cluster_power import autostart, cluster_checks, cluster_steps, provider_order, shutdown_marker
 from pvefleet.features.cluster_power.startup_order import ClusterGuest, shutdown_groups
 from pvefleet.features.guests.locks.kinds import unlock_advice
-from pvefleet.features.guests.startup import startup_of
 from pvefleet.features.guests.steps.downtime import impact_line
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import disarm_steps
@@ -320,8 +319,8 @@ def _cluster_guests(cluster: Cluster) -> tuple[ClusterGuest, ...]:
     for guest in _running(cluster):
         resource = resources.get(sid_of(guest))
         ha = settings_of(resource) if resource is not None and resource.state != IGNORED else None
-        placed = ClusterGuest(guest.vmid, guest.type, guest.node, guest.known_name, startup_of(guest.conf), ha)
-        found.append(replace(placed, identity=identity_of(guest.type, guest.conf)) if guest.conf else placed)
+        identity = identity_of(guest.type, guest.conf) if guest.conf else {}
+        found.append(replace(ClusterGuest.of(guest), ha=ha, identity=identity))
     return provider_order.with_provider_levels(cluster, found)
 
 

@@ -249,11 +249,10 @@ class StartCluster(Procedure[Premise]):
         # This is checked again under the lease, so only one of several agents gets past it.
         if self.requires_state and not (marked and (marked.run, marked.state) == (self.shutdown, self.requires_state)):
             raise Refused("the automatic start is no longer requested", hint=suggest(TaskCall("cluster.start")))
-        inventory = cluster.guest_inventory
-        if not inventory.known:
+        if not cluster.guest_inventory.known:
             raise Refused("the guest list could not be read", hint=suggest(TaskCall("cluster.status")))
         ha = ArmHa().premise(cluster)
-        places, managed = {guest.vmid: guest.node for guest in inventory.guests}, self._managed(cluster)
+        places, managed = {guest.vmid: guest.node for guest in cluster.guests}, self._managed(cluster)
         wanted, left_out = provider_order.with_provider_levels(cluster, self._wanted(cluster)), self._left_out(cluster)
         present = [guest for guest in wanted if guest.vmid not in left_out]
         still_owed = self._still_owed(left_out, managed)
@@ -328,10 +327,7 @@ class StartCluster(Procedure[Premise]):
         return tuple(
             (PlacedGuest(guest.vmid, guest.type, guest.node), guest.known_lock)
             for guest in cluster.guests
-            if guest.vmid in vmids
-            and guest.known_lock
-            and guest.known_lock in removable
-            and guest.has_running_task.is_no
+            if guest.vmid in vmids and guest.known_lock in removable and guest.has_running_task.is_no
         )
 
     def _wanted(self, cluster: Cluster) -> tuple[ClusterGuest, ...]:

@@ -34,10 +34,9 @@ def is_ready(cluster: Cluster, start: StartCluster) -> Verdict:
 
 
 def _are_storages_active(cluster: Cluster, *, vmids: set[int], provided: set[str]) -> Verdict:
-    inventory = cluster.guest_inventory
-    if not inventory.known:
+    if not cluster.guest_inventory.known:
         return unmet("the guest list could not be read")
-    for guest in (guest for guest in inventory.guests if guest.vmid in vmids):
+    for guest in (guest for guest in cluster.guests if guest.vmid in vmids):
         needs, found = needs_of(cluster, guest), cluster.node(guest.node).free_space.or_none
         if isinstance(needs, Doubt) or found is None:
             return unmet(f"the storages of guest {guest.vmid} on {guest.node} could not be read")

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from pvefleet.features.guests.startup import Position, Startup, Wave, start_waves, stop_waves
+from pvefleet.features.guests.startup import Position, Startup, Wave, start_waves, startup_of, stop_waves
+from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.features.ha.resource_steps import HaSettings
+from pvefleet.model.guests.guest import Guest
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +34,16 @@ class ClusterGuest:
     serves: tuple[str, ...] = field(default=(), compare=False)
     identity: Mapping[str, str] = field(default_factory=dict, compare=False)
 
+    @classmethod
+    def of(cls, guest: Guest) -> ClusterGuest:
+        """Return *guest* with its name and its ``startup`` option."""
+        return cls(guest.vmid, guest.type, guest.node, guest.known_name, startup_of(guest.conf))
+
+    @property
+    def place(self) -> PlacedGuest:
+        """The guest on its node."""
+        return PlacedGuest(self.vmid, self.type, self.node)
+
 
 StartGroup = Wave[ClusterGuest]
 
@@ -55,13 +67,6 @@ def group_name(group: StartGroup) -> str:
     """Return the group's name in step IDs."""
     name, level = group.name("without"), provider_level(group)
     return f"provider{level}-{name}" if level else name
-
-
-def describe_order(group: StartGroup) -> str:
-    """Return the group's description in a plan, which follows the number of guests."""
-    if provider_level(group):
-        return "providing a storage or the QDevice"
-    return "without a startup order" if group.order is None else f"with startup order {group.order}"
 
 
 def _levels(guests: Sequence[ClusterGuest]) -> list[list[ClusterGuest]]:

@@ -10,10 +10,9 @@ from pvefleet.facts.runs.last_shutdown import StartState
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
 from pvefleet.features.guests import start_checks
 from pvefleet.features.guests.backup.other_site import site_held_for
-from pvefleet.features.guests.startup import startup_of
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests import owed
-from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.guests.identity import identity_of, is_another_guest
 from pvefleet.model.runs.last_shutdown import marker_of
 
@@ -33,12 +32,12 @@ class LeftOut:
 def wanted_guests(cluster: Cluster, ran: Sequence[ClusterGuest] | None) -> tuple[ClusterGuest, ...]:
     """Return the guests that *ran* before or, if that is unknown, have ``onboot: 1``; and those still owed a start."""
     if ran is None:
-        ran = [_cluster_guest(guest) for guest in cluster.guests if guest.starts_at_boot.is_yes]
+        ran = [ClusterGuest.of(guest) for guest in cluster.guests if guest.starts_at_boot.is_yes]
     wanted = {guest.vmid: guest for guest in ran if not site_held_for(cluster, guest.vmid)}
     guests = cluster.guests_by_vmid
     for vmid, debt in owed.owed_guests(cluster).or_else({}).items():
         if isinstance(debt, OwedStart) and vmid in guests:
-            wanted[vmid] = replace(wanted.get(vmid) or _cluster_guest(guests[vmid]), node=guests[vmid].node)
+            wanted[vmid] = replace(wanted.get(vmid) or ClusterGuest.of(guests[vmid]), node=guests[vmid].node)
     return tuple(wanted.values())
 
 
@@ -92,7 +91,3 @@ def _marker_times(cluster: Cluster, boots: Mapping[str, str]) -> Mapping[str, fl
         elif machine and not has_rebooted:
             times[node.name] = machine.clock
     return times
-
-
-def _cluster_guest(guest: Guest) -> ClusterGuest:
-    return ClusterGuest(guest.vmid, guest.type, guest.node, guest.known_name, startup_of(guest.conf))
