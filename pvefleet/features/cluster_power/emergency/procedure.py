@@ -36,6 +36,7 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.facts.storage.ceph import CEPH
 from pvefleet.features.cluster_power import shutdown_marker
+from pvefleet.features.cluster_power.cluster_checks import BootIds, were_powered_off
 from pvefleet.features.cluster_power.emergency.bundle import bundle_for
 from pvefleet.features.cluster_power.emergency.guest_stopper import start_times
 from pvefleet.features.cluster_power.emergency.order import (
@@ -218,7 +219,7 @@ class EmergencyShutdown(Procedure[Premise]):
             Command(node, RECEIVE, HAND_OVER_TIMEOUT, stdin=bundle_for(node, order, self.deadline), note=note)
             for node in premise.boots
         )
-        were_off = partial(_have_been_off, boots=premise.boots)
+        were_off = partial(were_powered_off, nodes=premise.boots, boots=premise.boots)
         hand_over = ActionStep(
             id=HAND_OVER_STEP,
             title=f"hand the shutdown over to {listed(tuple(premise.boots))}",
@@ -247,7 +248,7 @@ class EmergencyShutdown(Procedure[Premise]):
     def _node_step(self, id: str, title: str, node: str, premise: Premise) -> VerificationStep:
         """Return a step of one node's job. For a node that has not responded, it is shown only if the node acts."""
         is_listed = node in premise.boots
-        done = (partial(_have_been_off, boots={node: premise.boots[node]}),) if is_listed else ()
+        done = (partial(were_powered_off, nodes=(node,), boots=premise.boots),) if is_listed else ()
         return VerificationStep(
             id=id, title=title, done=done, timeout=float(self.deadline), hidden_if_done=not is_listed
         )
@@ -312,19 +313,9 @@ def _will_be_reset(node: ClusterNode) -> bool:
     return bool(watchdog and watchdog.armed) and not (node.pmxcfs.or_none and node.pmxcfs.value.writable)
 
 
-def _have_been_off(cluster: Cluster, *, boots: Mapping[str, str]) -> Verdict:
-    """Check that these nodes are off or have rebooted. The regular shutdown's checks take too long to import."""
-    for node in (node for node in cluster.nodes if node.name in boots):
-        if node.responded and (not node.machine.is_read or node.machine.value.boot_id == boots[node.name]):
-            return unmet(f"{node.name} is still reachable")
-        if not node.responded and cluster.membership.seen_by(node.name):
-            return unmet(f"{node.name} is unreachable but still in the corosync membership")
-    return MET
-
-
-def _is_ha_irrelevant(cluster: Cluster, *, boots: Mapping[str, str]) -> Verdict:
+def _is_ha_irrelevant(cluster: Cluster, *, boots: BootIds) -> Verdict:
     """Check that HA is not in use, or that the nodes have been powered off."""
-    if _have_been_off(cluster, boots=boots).met:
+    if were_powered_off(cluster, nodes=boots, boots=boots).met:
         return MET
     is_used = cluster.ha.has_resources or cluster_health.armed_nodes(cluster)
     return unmet("HA is in use") if is_used else MET
