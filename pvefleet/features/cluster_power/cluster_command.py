@@ -27,11 +27,12 @@ from pvefleet.engine.journal import run_state as state
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.reports.runs import PlanReport, RunReport, RunState
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, StartState
-from pvefleet.features.cluster_power import cluster_checks, missed_shutdown
+from pvefleet.features.cluster_power import cluster_checks
 from pvefleet.features.cluster_power.emergency import record, restore
 from pvefleet.features.cluster_power.emergency.record import RECORDS, NewerFormat, NodeRecord, read_records
 from pvefleet.features.cluster_power.shutdown_cluster import Premise, ShutdownCluster
 from pvefleet.features.cluster_power.start_cluster import StartCluster
+from pvefleet.features.cluster_power.wanted_guests import guests_of_absent_nodes
 from pvefleet.features.guest_power import was_running
 from pvefleet.features.node_power.command import node_power
 from pvefleet.model.cluster import Cluster
@@ -133,9 +134,7 @@ def _with_guests_of_absent_nodes(
 ) -> StartCluster:
     """Add the guests of the nodes that missed the shutdown, such as a node that lost its power first."""
     began = datetime.fromisoformat(last[0].header.started).timestamp()
-    guests, unrecorded = missed_shutdown.running_before(
-        without_unjoined_nodes(cluster), _absent_nodes(fleet, last), began
-    )
+    guests, unrecorded = guests_of_absent_nodes(without_unjoined_nodes(cluster), _absent_nodes(fleet, last), began)
     ran = {guest.vmid: guest for guest in (*guests, *(start.ran or ()))}
     return replace(start, ran=tuple(ran.values()), unrecorded=unrecorded)
 

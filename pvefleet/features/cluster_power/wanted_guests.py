@@ -5,16 +5,25 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from pvefleet.core.advice import suggest
+from pvefleet.core.errors import Refused
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.guests.owed_starts import OwedStart
+from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.runs.last_shutdown import StartState
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
+from pvefleet.features.guest_power import was_running
 from pvefleet.features.guests import start_checks
 from pvefleet.features.guests.backup.other_site import site_held_for
+from pvefleet.features.guests.selector import ALL_GUESTS
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests import owed
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.guests.identity import identity_of, is_another_guest
 from pvefleet.model.runs.last_shutdown import marker_of
+
+_MAX_RECORD_AGE = 3600.0
+"""Seconds before the shutdown. The guests of a node that has been offline for longer may have been replaced."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,3 +100,30 @@ def _marker_times(cluster: Cluster, boots: Mapping[str, str]) -> Mapping[str, fl
         elif machine and not has_rebooted:
             times[node.name] = machine.clock
     return times
+
+
+def guests_of_absent_nodes(
+    cluster: Cluster, nodes: Collection[str], shutdown_at: float
+) -> tuple[tuple[ClusterGuest, ...], tuple[str, ...]]:
+    """Return the guests that were running on *nodes* and are not now, and the nodes for which that is unknown.
+
+    The *nodes* were already offline when the cluster was shut down, so only the black box can tell.
+    """
+    if not nodes or not cluster.responding_nodes:
+        return (), ()
+    inventory, vmids, unknown = cluster.guest_inventory, set[int](), []
+    if not inventory.known:
+        raise Refused("the guest list could not be read", hint=suggest(TaskCall("cluster.status")))
+    for node in cluster.responding_nodes:
+        if ProblemKind.TIMED_OUT in (node.black_box.kind, node.task_history.kind):
+            raise Refused(f"reading the black box or the task history timed out on {node.name}", hint="try again")
+    now = max((machine.clock for machine in cluster.machines.values()), default=0.0)
+    owners = {guest.node for guest in inventory.guests}
+    for name in (node.name for node in cluster.nodes if node.name in nodes and node.name in owners):
+        choice = was_running.choose_guests(cluster, ALL_GUESTS, (name,))
+        is_outdated = any(now - age < shutdown_at - _MAX_RECORD_AGE for age in choice.ages.values())
+        if choice.unknown or choice.by_onboot or is_outdated:
+            unknown.append(name)
+        else:
+            vmids.update(choice.vmids)
+    return tuple(ClusterGuest.of(guest) for guest in inventory.guests if guest.vmid in vmids), tuple(unknown)
