@@ -247,7 +247,7 @@ def _incomplete_snapshot_advice(outcome: Outcome[Premise]) -> Iterator[NextStep]
 
 def undo_advice(premise: Premise, outcome: Outcome[Any]) -> Iterator[NextStep]:
     """Yield how to delete the snapshots that an undo has left."""
-    vmids = ",".join(str(place.vmid) for place in premise.guests if f"create/{place.vmid}" in outcome.acted)
+    vmids = selector_for(place.vmid for place in premise.guests if f"create/{place.vmid}" in outcome.acted)
     if vmids and outcome.undone:
         delete = TaskCall("snapshot.delete", vmids, premise.name)
         yield pvefleet_step("the snapshots that were taken remain; to remove them", delete)

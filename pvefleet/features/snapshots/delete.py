@@ -11,6 +11,7 @@ from pvefleet.core.formatting import listed, named
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.features.snapshots.deletion import Premise, SnapshotDeletion
+from pvefleet.features.snapshots.naming import find_snapshot
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 
@@ -32,8 +33,7 @@ class DeleteSnapshots(SnapshotDeletion):
         return f"delete snapshot {self.snapshot}"
 
     def names(self, cluster: Cluster, guest: Guest) -> Sequence[str]:  # noqa: ARG002 - the name alone decides
-        snapshots = guest.conf.snapshots if guest.conf else ()
-        return [snapshot.name for snapshot in snapshots if snapshot.name == self.snapshot]
+        return [self.snapshot] if find_snapshot(guest, self.snapshot) else []
 
     def premise(self, cluster: Cluster) -> Premise:
         """Return the guests that have the snapshot. Raise Refused if there are none."""

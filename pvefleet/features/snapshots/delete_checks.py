@@ -75,9 +75,7 @@ class Series:
 
         A snapshot is never in the series if a line of its description starts with ``keep``.
         """
-        if not self.has_name(snapshot.name):
-            return False
-        return not asks_to_keep(snapshot.description)
+        return self.has_name(snapshot.name) and not asks_to_keep(snapshot.description)
 
 
 def snapshots_outside(series: Series, guest: Guest) -> list[str]:
@@ -167,15 +165,11 @@ def _last_usable(cluster: Cluster, guest: Guest, complete: Sequence[GuestSnapsho
     return ""
 
 
-def snapshots_needing_force(cluster: Cluster, guest: Guest, names: Iterable[str]) -> Mapping[str, tuple[Kind, str]]:
-    """Return those of the snapshots *names* that need a forced deletion, each with the finding kind and the reason."""
-    return _force_reasons(cluster, guest, tuple(names))
-
-
 @cached_per_facts
-def _force_reasons(cluster: Cluster, guest: Guest, wanted: tuple[str, ...]) -> Mapping[str, tuple[Kind, str]]:
+def snapshots_needing_force(cluster: Cluster, guest: Guest, names: tuple[str, ...]) -> Mapping[str, tuple[Kind, str]]:
+    """Return those of the snapshots *names* that need a forced deletion, each with the finding kind and the reason."""
     by_name = {snapshot.name: snapshot for snapshot in guest.conf.snapshots} if guest.conf else {}
-    selected = [by_name[name] for name in wanted if name in by_name]
+    selected = [by_name[name] for name in names if name in by_name]
     complete = snapshots_on_all_disks(cluster, guest, selected)
     reasons = {}
     for snapshot in selected:
@@ -201,7 +195,7 @@ def _force_reason(
 
 
 def removal_findings(
-    cluster: Cluster, deletions: Sequence[tuple[Guest, Sequence[str]]], *, after_snapshot: bool = False
+    cluster: Cluster, deletions: Sequence[tuple[Guest, tuple[str, ...]]], *, after_snapshot: bool = False
 ) -> Iterator[Finding]:
     """Yield findings for the risks and prerequisites of deleting these snapshots, possibly after taking a new one."""
     pausing = [str(guest.vmid) for guest, names in deletions if names and may_pause(cluster, guest)]
@@ -239,7 +233,7 @@ def _replication_finding(cluster: Cluster, guest: Guest, place: JobPlace) -> Fin
     return REPLICATION_RUNS_FIRST.finding(place.job, message)
 
 
-def _unchecked_findings(cluster: Cluster, deletions: Sequence[tuple[Guest, Sequence[str]]]) -> Iterator[Finding]:
+def _unchecked_findings(cluster: Cluster, deletions: Sequence[tuple[Guest, tuple[str, ...]]]) -> Iterator[Finding]:
     """Yield one finding for each node on which disks or replicas could not be checked."""
     owners: dict[str, dict[int, str]] = {}
     targets: set[str] = set()

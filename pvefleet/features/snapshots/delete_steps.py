@@ -92,8 +92,8 @@ def plan_deletions(
     cluster: Cluster, guest: Guest, names: Sequence[str], accepted: Collection[str], *, after_snapshot: bool = False
 ) -> GuestDeletions:
     """Plan the deletion of the snapshots *names* in that order. *accepted* holds ``CODE:SUBJECT`` entries."""
-    needs_force = delete_checks.snapshots_needing_force(cluster, guest, names)
-    blockers = references.deletion_blockers(cluster, guest, names)
+    needs_force = delete_checks.snapshots_needing_force(cluster, guest, tuple(names))
+    blockers = references.deletion_blockers(cluster, guest, tuple(names))
     risks = [(name, f"{code}:{guest.vmid}/{name}", reason) for name, (code, reason) in needs_force.items()]
     risks += [
         (name, f"{finding.code}:{finding.subject}", finding.message)
@@ -146,18 +146,9 @@ def deletion_steps(
             gate.append(partial(references.snapshots_are_unreferenced, node=planned.place.node, snapshots=rechecked))
         if gate_for:
             gate += gate_for(name)
-        yield deletion_step(
-            planned.place,
-            name,
-            force=name in planned.forced,
-            jobs=planned.ready,
-            wait=wait,
-            max_parallel=max_parallel,
-            gate=gate,
-            blocked=planned.unchecked,
-        )
+        yield _deletion_step(planned, name, wait=wait, max_parallel=max_parallel, gate=gate, blocked=planned.unchecked)
     for name, reason in planned.held:
-        yield deletion_step(planned.place, name, wait=0.0, max_parallel=max_parallel, blocked=reason)
+        yield _deletion_step(planned, name, wait=0.0, max_parallel=max_parallel, gate=(), blocked=reason)
 
 
 def job_to_run(cluster: Cluster, place: JobPlace) -> JobToRun:
@@ -178,24 +169,16 @@ def replication_step(job: JobToRun, *, id_prefix: str = "") -> ActionStep:
     )
 
 
-def deletion_step(
-    place: PlacedGuest,
-    name: str,
-    *,
-    force: bool = False,
-    jobs: Sequence[str] = (),
-    wait: float,
-    max_parallel: int,
-    gate: Sequence[Check] = (),
-    blocked: str = "",
+def _deletion_step(
+    planned: GuestDeletions, name: str, *, wait: float, max_parallel: int, gate: Sequence[Check], blocked: str
 ) -> ActionStep:
-    """Return a step that deletes a snapshot. *force* bypasses Proxmox VE's checks.
+    """Return a step that deletes a snapshot. *gate* adds checks.
 
-    *jobs* are the IDs of replication jobs to run if Proxmox VE requires that before the deletion. *gate* adds checks.
     *blocked* is the reason why the plan must keep the snapshot: the step is then refused.
     """
+    place, force = planned.place, name in planned.forced
     node, vmid = place.node, place.vmid
-    own_gate, unlock_command = _gate_and_unlock(place, force=force)
+    own_gate, unlock = _gate_and_unlock(place, force=force)
     return ActionStep(
         id=f"delete/{vmid}/{name}",
         title=f"{'force-delete' if force else 'delete'} snapshot {name} of {place.label}",
@@ -204,7 +187,7 @@ def deletion_step(
         allow_cached_facts=True,
         gate=(partial(is_blocked, reason=blocked),) if blocked else (*own_gate, *gate),
         gate_timeout=wait,
-        act=(unlock_command, queue_deletion(place, name, force=force, jobs=jobs, max_parallel=max_parallel)),
+        act=(unlock, queue_deletion(place, name, force=force, jobs=planned.ready, max_parallel=max_parallel)),
         targets=(Target(vmid, task="delsnapshot"), Target(vmid, Access.DISCARDS, snapshot=name)),
         on_resume=OnResume.REPORT,
         done=(partial(guest_marks.lacks_snapshot, node=node, vmid=vmid, name=name),),

@@ -144,18 +144,15 @@ class SnapshotDeletion(Procedure[Premise]):
 
     def _selection(self, cluster: Cluster) -> _Selection:
         """Return the selection. It is cached, because findings and premise both need it for up to 100,000 snapshots."""
-        return _cached_selection(cluster, replace(self, accepted=()))
-
-    def _select(self, cluster: Cluster) -> _Selection:
-        selection = select_guests(cluster, self.guests, self.on)
-        candidates = ((guest, tuple(self.names(cluster, guest))) for guest in (*selection.guests, *selection.templates))
-        affected = sorted(((guest, names) for guest, names in candidates if names), key=lambda pair: pair[0].vmid)
-        lost = lost_disks.guests_without_disks(cluster) if affected else {}
-        deletable = tuple((guest, names) for guest, names in affected if guest.vmid not in lost)
-        spared = tuple(lost[guest.vmid] for guest, _ in affected if guest.vmid in lost)
-        return _Selection(selection, deletable, spared)
+        return _select(cluster, replace(self, accepted=()))
 
 
 @cached_per_facts
-def _cached_selection(cluster: Cluster, deletion: SnapshotDeletion) -> _Selection:
-    return deletion._select(cluster)
+def _select(cluster: Cluster, options: SnapshotDeletion) -> _Selection:
+    selection = select_guests(cluster, options.guests, options.on)
+    candidates = ((guest, tuple(options.names(cluster, guest))) for guest in (*selection.guests, *selection.templates))
+    affected = sorted(((guest, names) for guest, names in candidates if names), key=lambda pair: pair[0].vmid)
+    lost = lost_disks.guests_without_disks(cluster) if affected else {}
+    deletable = tuple((guest, names) for guest, names in affected if guest.vmid not in lost)
+    spared = tuple(lost[guest.vmid] for guest, _ in affected if guest.vmid in lost)
+    return _Selection(selection, deletable, spared)

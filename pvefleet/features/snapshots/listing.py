@@ -51,7 +51,13 @@ def snapshot_list(cluster: Cluster, selector: Selector, on: Sequence[str] = ()) 
     findings = [*chosen.findings]
     for guest, listed in zip(chosen.guests, guests, strict=True):
         findings += snapshot_findings(guest, listed)
-    findings += _future_findings(cluster.name or "cluster", guests)
+    in_future = [
+        f"{guest.vmid}/{snapshot.name}: {snapshot.taken_at}"
+        for guest in guests
+        for snapshot in guest.snapshots or ()
+        if snapshot.age_seconds is not None and snapshot.age_seconds < -MAX_CLOCK_SKEW
+    ]
+    findings += future_findings(cluster.name or "cluster", in_future)
     return SnapshotListReport(
         **common_fields(cluster, findings, unparsable=chosen.unparsable),
         selector=selector.text,
@@ -155,16 +161,6 @@ def snapshot_findings(guest: Guest, listed: GuestSnapshots) -> Iterator[Finding]
         yield SNAPSHOT_TREE_BROKEN.finding(
             str(guest.vmid), f"the snapshot tree of guest {guest.vmid} has invalid parent references", broken
         )
-
-
-def _future_findings(cluster: str, guests: Sequence[GuestSnapshots]) -> Iterator[Finding]:
-    in_future = [
-        f"{guest.vmid}/{snapshot.name}: {snapshot.taken_at}"
-        for guest in guests
-        for snapshot in guest.snapshots or ()
-        if snapshot.age_seconds is not None and snapshot.age_seconds < -MAX_CLOCK_SKEW
-    ]
-    return future_findings(cluster, in_future)
 
 
 def future_findings(cluster: str, in_future: Sequence[str]) -> Iterator[Finding]:

@@ -6,6 +6,7 @@ import re
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 
+from parsers.guest_conf import GuestSnapshot
 from pvefleet.core.storage.types import uses_volume_chain
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.guests.storages import volumes_of
@@ -60,10 +61,9 @@ def is_known_leftover(cluster: Cluster, vmid: int, name: str) -> bool:
     return any(label_of(snapshot.name) == label for snapshot in guest.conf.snapshots)
 
 
-def missing_on_disk(cluster: Cluster, guest: Guest, name: str, disk: str, inspection: str) -> Candidate:
-    """Return the candidate for the configured snapshot *name*, which *disk* lacks. Its other disks would lose it."""
-    snapshots = [snapshot for snapshot in (guest.conf.snapshots if guest.conf else ()) if snapshot.name == name]
-    storages = sorted({storage for snapshot in snapshots for storage, _ in volumes_of(snapshot)})
+def missing_on_disk(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot, disk: str, inspection: str) -> Candidate:
+    """Return the candidate for the configured *snapshot*, which *disk* lacks. Its other disks would lose it."""
+    name, storages = snapshot.name, sorted({storage for storage, _ in volumes_of(snapshot)})
     known = cluster.storages.or_else({})
     return Candidate(
         Orphan(OrphanKind.NO_DISK, guest.node, guest.vmid, disk, name, None, command=""),

@@ -146,10 +146,10 @@ def _guest_orphans(cluster: Cluster, guest: Guest, disks: Disks) -> Iterator[Can
         for name in names:
             kind = None if name in known or tool_of_snapshot(name) else _kind(name, cluster.replication)
             if kind is not None and not _is_configured(cluster, dataset, name):
-                yield doubt.applied_to(_snapshot_candidate(cluster, kind, (guest.node, guest.vmid), dataset, name))
+                yield doubt.applied_to(_candidate(cluster, kind, (guest.node, guest.vmid), dataset, name))
     for snapshot in guest.conf.snapshots:
         for dataset in datasets_without_snapshot(cluster, guest, snapshot):
-            yield missing_on_disk(cluster, guest, snapshot.name, dataset, _list_command(dataset))
+            yield missing_on_disk(cluster, guest, snapshot, dataset, _list_command(dataset))
 
 
 def _missing_guest_orphans(cluster: Cluster, place: GuestLocation, disks: Disks) -> Iterator[Candidate]:
@@ -166,7 +166,7 @@ def _missing_guest_orphans(cluster: Cluster, place: GuestLocation, disks: Disks)
         for name in filterfalse(tool_of_snapshot, names):
             if _is_configured(cluster, dataset, name):
                 continue
-            candidate = _snapshot_candidate(cluster, OrphanKind.NO_GUEST, place, dataset, name)
+            candidate = _candidate(cluster, OrphanKind.NO_GUEST, place, dataset, name)
             if (latest and name == latest[1]) or (incomplete and name.startswith(REPLICATION_PREFIX)):
                 candidate = replace(candidate, doubt="the disks may be a replica that needs this snapshot")
             yield doubt.applied_to(candidate)
@@ -202,10 +202,8 @@ def _ram_orphans(
                 if volume.partition(":")[0] in storages
             }:
                 continue
-            size = cluster.node(node).zfs_snapshot_sizes.or_else({}).get(dataset)
-            orphan = Orphan(kind, node, vmid, dataset, name, size, command="")
             doubt = _backup_doubt(cluster, vmid, dataset, [taken.name for taken in pool.snapshots.get(dataset, ())])
-            yield doubt.applied_to(_candidate(cluster, orphan, dataset))
+            yield doubt.applied_to(_candidate(cluster, kind, (node, vmid), dataset, name, is_volume=True))
 
 
 def _is_configured(cluster: Cluster, dataset: str, name: str) -> bool:
@@ -222,21 +220,19 @@ def _kind(name: str, replication: ReplicationView) -> OrphanKind | None:
     return None if known else OrphanKind.NO_JOB
 
 
-def _snapshot_candidate(cluster: Cluster, kind: OrphanKind, place: GuestLocation, dataset: str, name: str) -> Candidate:
+def _candidate(
+    cluster: Cluster, kind: OrphanKind, place: GuestLocation, dataset: str, name: str, *, is_volume: bool = False
+) -> Candidate:
+    """Return the candidate for the snapshot *name* of *dataset* or, with *is_volume*, for the dataset itself."""
     node, vmid = place
-    full = f"{dataset}@{name}"
-    size = cluster.node(node).zfs_snapshot_sizes.or_else({}).get(full)
-    return _candidate(cluster, Orphan(kind, node, vmid, dataset, name, size, command=""), full)
-
-
-def _candidate(cluster: Cluster, orphan: Orphan, destroyed: str) -> Candidate:
-    """Return the candidate for an orphan on ZFS. *destroyed* is the full name of its snapshot or volume."""
+    destroyed = dataset if is_volume else f"{dataset}@{name}"
+    size = cluster.node(node).zfs_snapshot_sizes.or_else({}).get(destroyed)
     return Candidate(
-        orphan,
+        Orphan(kind, node, vmid, dataset, name, size, command=""),
         f"zfs destroy {shlex.quote(destroyed)}",
-        _list_command(orphan.dataset),
-        _storages_of(cluster, orphan.dataset),
-        deletes_volume=destroyed == orphan.dataset,
+        _list_command(dataset),
+        _storages_of(cluster, dataset),
+        deletes_volume=is_volume,
     )
 
 

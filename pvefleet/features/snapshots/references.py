@@ -53,21 +53,18 @@ class DeletionBlockers:
     unread_replicas: tuple[str, ...] = ()
 
 
-def deletion_blockers(cluster: Cluster, guest: Guest, names: Iterable[str]) -> DeletionBlockers:
-    """Return what blocks the deletion of the snapshots *names*."""
-    return _deletion_blockers(cluster, guest, frozenset(names))
-
-
 @cached_per_facts
-def _deletion_blockers(cluster: Cluster, guest: Guest, wanted: frozenset[str]) -> DeletionBlockers:
-    snapshots = [snapshot for snapshot in guest.conf.snapshots if snapshot.name in wanted] if guest.conf else []
+def deletion_blockers(cluster: Cluster, guest: Guest, wanted: tuple[str, ...]) -> DeletionBlockers:
+    """Return what blocks the deletion of the *wanted* snapshots."""
+    names = frozenset(wanted)
+    snapshots = [snapshot for snapshot in guest.conf.snapshots if snapshot.name in names] if guest.conf else []
     storages = cluster.storages.or_none
     # A guest's snapshots mostly refer to the same few disks, so each distinct option is evaluated only once.
     merged = GuestConf("", tuple({option for snapshot in snapshots for option in snapshot.options}), (), ())
     if storages is None:
         return DeletionBlockers(unknown="storage.cfg could not be read" if any(volumes_of(merged)) else "")
     disks, saved_ram = sorted(set(zfs_datasets(merged, storages))), _saved_ram(snapshots, storages)
-    names, datasets = {snapshot.name for snapshot in snapshots}, (*disks, *saved_ram)
+    datasets = (*disks, *saved_ram)
     findings: dict[str, list[Finding]] = {}
     for node, on_node in _copies(cluster, guest, datasets).items():
         for name, references in _permanent_by_name(_snapshot_references(cluster, node, on_node, saved_ram)).items():

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from pvefleet.core.errors import ExitCode
+from pvefleet.core.formatting import count
 from pvefleet.core.report import ClusterReport
 
 
@@ -119,8 +120,7 @@ class OrphansReport(ClusterReport):
     @property
     def other_problem(self) -> str:
         """The number of orphans as text. Orphans are listed separately and are not findings."""
-        number = len(self.orphans)
-        return f"{number} orphaned snapshot{'s' if number > 1 else ''}" if number else ""
+        return count(len(self.orphans), "orphaned snapshot") if self.orphans else ""
 
 
 class SnapshotState(StrEnum):

@@ -71,6 +71,7 @@ from pvefleet.features.snapshots.delete_steps import (
     replication_step,
 )
 from pvefleet.features.snapshots.listing import taken_at
+from pvefleet.features.snapshots.naming import find_snapshot
 from pvefleet.features.snapshots.prerequisites import deletion_obstacles, rollback_obstacles
 from pvefleet.features.snapshots.rollback_checks import (
     blocking_snapshots,
@@ -267,9 +268,8 @@ class RollbackGuest(Procedure[Premise]):
         return (premise.place.vmid,)
 
     def _obstacles(self, cluster: Cluster, guest: Guest) -> Iterator[Obstacle]:
-        for snapshot in guest.conf.snapshots if guest.conf else ():
-            if snapshot.name == self.snapshot:
-                yield from rollback_obstacles(cluster, guest, snapshot)
+        if snapshot := find_snapshot(guest, self.snapshot):
+            yield from rollback_obstacles(cluster, guest, snapshot)
 
     def _task(self, place: PlacedGuest) -> str:
         return f"rollback-{place.vmid}-{self.now}"

@@ -37,6 +37,7 @@ from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.snapshots import references, volume_orphans
 from pvefleet.features.snapshots.delete_checks import unread_replica_finding, why_job_cannot_run
 from pvefleet.features.snapshots.external_tools import tools_of_snapshots
+from pvefleet.features.snapshots.naming import find_snapshot
 from pvefleet.features.snapshots.prerequisites import rollback_obstacles
 from pvefleet.features.snapshots.rollback_space import rollback_space_findings
 from pvefleet.features.snapshots.unread_storages import unread_volume_findings
@@ -63,7 +64,7 @@ class BlockingSnapshots:
 
 def require_snapshot(guest: Guest, name: str) -> GuestSnapshot:
     """Return the guest's snapshot *name*, as typed by the operator. Raise UsageError if it is not found."""
-    found = next((snapshot for snapshot in guest.conf.snapshots if snapshot.name == name), None) if guest.conf else None
+    found = find_snapshot(guest, name)
     if found is None:
         message = f"guest {guest.vmid} has no snapshot named {name}"
         if guest.conf is None:
@@ -79,7 +80,7 @@ def blocking_snapshots(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) 
     newer = dict.fromkeys(_newer_in_config(guest, snapshot, storages), 0)
     foreign = []
     replication = cluster.replication
-    may_have_job = replication.file is None or any(job.guest == guest.vmid for job in replication.jobs)
+    may_have_job = replication.file is None or bool(replication.jobs_of(guest.vmid))
     for dataset in zfs_datasets(snapshot, storages):
         on_disk = pool.snapshots.get(dataset, ()) if pool else ()
         # If the target snapshot is missing on this dataset, no snapshot counts as newer.

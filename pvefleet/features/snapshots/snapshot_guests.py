@@ -25,6 +25,7 @@ from pvefleet.features.guests.replicas.snapshot_disks import pools_by_node, zfs_
 from pvefleet.features.guests.selection import SelectedGuests
 from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.snapshots.listing import taken_at
+from pvefleet.features.snapshots.naming import find_snapshot
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
@@ -94,9 +95,7 @@ def name_conflict_findings(chosen: Iterable[Guest], name: str) -> Iterator[Findi
     found = {
         guest.vmid: f"taken at {taken_at(snapshot) or 'an unknown time'}"
         for guest in chosen
-        if guest.conf
-        for snapshot in guest.conf.snapshots
-        if snapshot.name == name and not snapshot.snapstate
+        if (snapshot := find_snapshot(guest, name)) and not snapshot.snapstate
     }
     yield from finding_for_guests(
         SNAPSHOT_NAME_TAKEN, name, f"these guests already have a snapshot named {name}:", found
@@ -108,8 +107,7 @@ def incomplete_namesakes(chosen: Iterable[Guest], name: str) -> dict[int, str]:
     return {
         guest.vmid: f"guest {guest.vmid} has an incomplete snapshot named {name}, which must be deleted first"
         for guest in chosen
-        if guest.conf and guest.has_running_task.is_no
-        if any(snapshot.name == name and snapshot.snapstate for snapshot in guest.conf.snapshots)
+        if (snapshot := find_snapshot(guest, name)) and snapshot.snapstate and guest.has_running_task.is_no
     }
 
 
@@ -128,15 +126,14 @@ def time_spread_note(cluster: Cluster, vmids: Collection[int], *, name: str, wit
     """
     times: list[int] = []
     for guest in cluster.guests:
-        snapshots = guest.conf.snapshots if guest.vmid in vmids and guest.conf else ()
-        for snapshot in snapshots:
-            if snapshot.name == name and guest.vmid not in with_ram:
-                times.append(snapshot.snaptime or 0)
-            elif snapshot.name == name:
-                on_disks = _taken_on_disks(cluster, guest, snapshot)
-                if not on_disks:
-                    return "The time between the snapshots is unknown: the disks were captured after RAM was saved."
-                times += on_disks
+        if guest.vmid not in vmids or not (snapshot := find_snapshot(guest, name)):
+            continue
+        if guest.vmid not in with_ram:
+            times.append(snapshot.snaptime or 0)
+        elif on_disks := _taken_on_disks(cluster, guest, snapshot):
+            times += on_disks
+        else:
+            return "The time between the snapshots is unknown: the disks were captured after RAM was saved."
     if len(times) < len(vmids) or not all(times):
         return "The time between the snapshots could not be determined."
     seconds = max(times) - min(times)

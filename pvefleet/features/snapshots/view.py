@@ -53,7 +53,6 @@ _MISSING_LABELS = {
 }
 _STALLED_LABELS = {SnapshotState.MAKING: "incomplete", SnapshotState.DELETING: "partly deleted"}
 _ACTIVE_LABELS = {SnapshotState.MAKING: "being created", SnapshotState.DELETING: "being deleted"}
-_CURRENT = "current"
 _INDENT = "  "
 
 
@@ -135,7 +134,7 @@ def _rows(guest: GuestSnapshots) -> Iterator[tuple[Cell, ...]]:
     yield (head, "title"), "", "", (f"lock {guest.lock}", "warn") if guest.lock else "", ""
     for prefix, snapshot in outline(guest):
         if snapshot is None:
-            yield (f"{_INDENT}{prefix}{_CURRENT}", "hint"), "", "", "", ("you are here", "unseen")
+            yield (f"{_INDENT}{prefix}{CURRENT}", "hint"), "", "", "", ("you are here", "unseen")
         else:
             used_space = "" if snapshot.bytes is None else compact_size(snapshot.bytes)
             yield (

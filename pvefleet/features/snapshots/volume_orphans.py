@@ -57,7 +57,7 @@ def guest_orphans(cluster: Cluster, guests: Iterable[Guest]) -> Iterator[Candida
         for snapshot in guest.conf.snapshots:
             inspection = f"{PROGRAMS[guest.type]} config {guest.vmid} --snapshot {snapshot.name}"
             for disk in volumes_missing_snapshot(cluster, guest, snapshot):
-                yield missing_on_disk(cluster, guest, snapshot.name, disk, inspection)
+                yield missing_on_disk(cluster, guest, snapshot, disk, inspection)
 
 
 def volumes_missing_snapshot(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
