@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from math import inf
+from shlex import join
 
 from parsers.guest_conf import GuestSnapshot
 from parsers.storage_cfg import Storage
-from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import Fix, accept_step, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.snapshots import (
+    FREE_SPACE_UNKNOWN,
     REPLICA_NOT_ROLLED_BACK,
     REPLICAS_ROLLED_BACK,
     ROLLBACK_BLOCKERS_UNKNOWN,
@@ -22,7 +24,7 @@ from pvefleet.core.findings.snapshots import (
     UNMANAGED_SNAPSHOTS_BLOCK,
 )
 from pvefleet.core.formatting import listed
-from pvefleet.core.storage.operations import rolls_back_only_to_newest
+from pvefleet.core.storage.operations import rollback_bytes, rolls_back_only_to_newest
 from pvefleet.core.storage.types import is_local_zfs
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.replicas.snapshot_disks import (
@@ -31,6 +33,7 @@ from pvefleet.features.guests.replicas.snapshot_disks import (
     pools_by_node,
     zfs_datasets,
 )
+from pvefleet.features.guests.replicas.state import bytes_of
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.guests.storages import volumes_of
@@ -39,11 +42,13 @@ from pvefleet.features.snapshots.delete_checks import unread_replica_finding, wh
 from pvefleet.features.snapshots.external_tools import tools_of_snapshots
 from pvefleet.features.snapshots.naming import find_snapshot
 from pvefleet.features.snapshots.prerequisites import rollback_obstacles
-from pvefleet.features.snapshots.rollback_space import rollback_space_findings
 from pvefleet.features.snapshots.unread_storages import unread_volume_findings
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.replicas.volumes import first_volume, is_volume, split_properties
+
+_GIB = 2**30
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,7 +162,7 @@ def rollback_findings(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -
     if newer.configured:
         message = f"rolling back to {snapshot.name} deletes the newer snapshots of {name}"
         yield ROLLBACK_DELETES_SNAPSHOTS.finding(subject, message, newer.configured, snapshot=newer.configured[0])
-    yield from rollback_space_findings(cluster, guest, snapshot, deleted_first=newer.configured)
+    yield from _space_findings(cluster, guest, snapshot, deleted_first=newer.configured)
     if newer.foreign:
         yield _unmanaged_finding(guest, newer.foreign)
     yield from references.rollback_blocker_findings(
@@ -191,3 +196,40 @@ def _unmanaged_finding(guest: Guest, snapshots: Sequence[str]) -> Finding:
     return UNMANAGED_SNAPSHOTS_BLOCK.finding(
         str(guest.vmid), message, snapshots, fix=fix, node=guest.node, datasets=datasets
     )
+
+
+def _space_findings(
+    cluster: Cluster, guest: Guest, snapshot: GuestSnapshot, *, deleted_first: Collection[str]
+) -> Iterator[Finding]:
+    """Yield a finding for each storage that lacks the space for the rollback, or whose free space is unknown.
+
+    The snapshots in *deleted_first* release their volumes before the rollback.
+    """
+    storages, name = cluster.storages.value, f"{TYPE_LABELS[guest.type]} {guest.vmid}"
+    free = {listing.storage: listing.free_bytes for listing in cluster.node(guest.node).volume_listings.or_else(())}
+    deleted = [other for other in (guest.conf.snapshots if guest.conf else ()) if other.name in deleted_first]
+    for storage in storages.values():
+        # qm waits until each old volume is wiped and removed, so only one disk needs the space at a time.
+        largest = max(_bytes_by_disk(storage, snapshot), default=0)
+        needed = largest - sum(size for other in deleted for size in _bytes_by_disk(storage, other))
+        if needed <= 0:
+            continue
+        why = f"storage {storage.id} has saferemove, so the rollback needs {needed / _GIB:.1f} GiB of free space"
+        command = join(("vgs", storage.get("vgname") or ""))
+        show = native_step(f"Show the volume group on {guest.node}", command, node=guest.node)
+        available = free.get(storage.id)
+        if available is None:
+            accept = accept_step("SNT-W-0025:{subject}", condition="If the volume group has that much free space")
+            yield FREE_SPACE_UNKNOWN.finding(storage.id, f"{why}, which could not be read", fix=(accept, show))
+        elif available < needed:
+            extend = manual_step("Extend the volume group, or turn off saferemove until the rollback has finished")
+            message = f"cannot roll back {name}: {why}, but only {available / _GIB:.1f} GiB is free"
+            yield ROLLBACK_IMPOSSIBLE.finding(str(guest.vmid), message, fix=(extend, show))
+
+
+def _bytes_by_disk(storage: Storage, snapshot: GuestSnapshot) -> Iterator[int]:
+    """Yield the space that each disk of *snapshot* on *storage* needs for a rollback, and frees if it is deleted."""
+    for key, value in snapshot.options:
+        storage_id, _, volume = first_volume(value).partition(":")
+        if storage_id == storage.id and is_volume(key) and not key.startswith("unused") and "media=cdrom" not in value:
+            yield rollback_bytes(storage, volume, bytes_of(split_properties(value)[1].get("size", "")) or 0)
