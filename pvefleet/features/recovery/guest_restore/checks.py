@@ -8,8 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from pvefleet.core.advice import suggest
 from pvefleet.core.copy_progress import describe_progress
+from pvefleet.core.errors import Refused
 from pvefleet.core.failure_reason import is_archive_damage
+from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.commands import REFUSED
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.features.guest_power.checks import can_start_guests
@@ -40,7 +43,17 @@ def writable_nodes(cluster: Cluster) -> tuple[str, ...]:
     return tuple(node.name for node in cluster.deciding_nodes if can_start_guests(cluster, node=node.name).met)
 
 
-def why_cluster_is_not_ready(cluster: Cluster) -> str:
+def require_ready_cluster(cluster: Cluster, action: str, *, records: str, has_records: bool) -> None:
+    """Raise Refused if the cluster allows no restore, or if its settings or the *records* of the action are unread."""
+    if why := _why_cluster_is_not_ready(cluster):
+        raise Refused(f"cannot {action}: {why}", hint=suggest(TaskCall("cluster.status")))
+    view = cluster.replication
+    if not view.storages.is_read or view.file is None or not has_records or not cluster.ha_resources.is_read:
+        unread = f"the storages, replication jobs, HA resources or {records}"
+        raise Refused(f"cannot {action}: {unread} could not be read", hint=suggest(TaskCall("cluster.check")))
+
+
+def _why_cluster_is_not_ready(cluster: Cluster) -> str:
     """Return why the state of quorum and /etc/pve allows no restore, or an empty string."""
     if unconfirmed := why_owners_are_unconfirmed(cluster):
         return unconfirmed

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 
 from parsers.guest_conf import GuestConf, Options
@@ -207,15 +207,22 @@ def choose_backups(
             unusable.append(BACKUP_UNREADABLE.finding(str(vmid), message, fix=_RETRY_FIX))
         else:
             earlier = configs[older].or_none if older and older in configs else None
-            storages = tuple(dict.fromkeys(copy.storage for copy in copies))
-            backups.append(
-                replace(
-                    _chosen(point, config, previous),
-                    earlier=planning_options(earlier.conf if earlier else None),
-                    copies=storages,
-                    newest_offered=points_of(cluster, options, vmid)[0].taken if options.chooses_backup else 0,
-                )
+            backup = ChosenBackup(
+                volid=point.volid,
+                vmid=point.vmid,
+                type=point.type,
+                taken=point.taken,
+                size=point.size,
+                nodes=point.nodes,
+                is_file="/vzdump-" in point.volid,
+                previous=previous,
+                options=planning_options(config.conf),
+                disks=config.disks,
+                earlier=planning_options(earlier.conf if earlier else None),
+                copies=tuple(dict.fromkeys(copy.storage for copy in copies)),
+                newest_offered=points_of(cluster, options, vmid)[0].taken if options.chooses_backup else 0,
             )
+            backups.append(backup)
     return Choice(tuple(backups), tuple(unusable), tuple(_remarks(cluster, options, vmids)), tuple(kept or ()))
 
 
@@ -223,21 +230,6 @@ def planning_options(conf: GuestConf | None) -> Options:
     """Return the options that a plan needs, and that may be stored in a run journal."""
     options = conf.options if conf else ()
     return tuple((key, without_digits(value)) for key, value in options if _PLANNING_OPTION.fullmatch(key))
-
-
-def _chosen(point: RestorePoint, config: ArchiveConfig, previous: int | None) -> ChosenBackup:
-    return ChosenBackup(
-        volid=point.volid,
-        vmid=point.vmid,
-        type=point.type,
-        taken=point.taken,
-        size=point.size,
-        nodes=point.nodes,
-        is_file="/vzdump-" in point.volid,
-        previous=previous,
-        options=planning_options(config.conf),
-        disks=config.disks,
-    )
 
 
 def _no_backup_finding(cluster: Cluster, vmid: int, options: RestoreOptions) -> Finding:

@@ -133,21 +133,16 @@ class _Planner:
     def __init__(
         self, cluster: Cluster, options: RestoreOptions, key: str, accepted: Collection[str], choice: Choice
     ) -> None:
-        view, held = cluster.replication, held_guests(cluster).or_none
-        hint = suggest(TaskCall("cluster.status"))
-        if why := checks.why_cluster_is_not_ready(cluster):
-            raise Refused(f"cannot restore guests: {why}", hint=hint)
-        if not view.storages.is_read or view.file is None or held is None or not cluster.ha_resources.is_read:
-            unread = "the storages, replication jobs, HA resources or held guests"
-            raise Refused(f"cannot restore guests: {unread} could not be read", hint=suggest(TaskCall("cluster.check")))
+        view, held = cluster.replication, held_guests(cluster)
+        checks.require_ready_cluster(cluster, "restore guests", records="held guests", has_records=held.is_read)
         if options.source and not other_site.takeover_records(cluster).is_read:
             unread = f"the records in {takeovers.DIRECTORY} could not be read"
             raise Refused(f"cannot restore guests: {unread}", hint=suggest(TaskCall("cluster.check")))
         self._facts, self._options, self._key, self._accepted = cluster, options, key, accepted
-        self._view, self._held, self.storages = view, held, view.storages.value
+        self._view, self._held, self.storages = view, held.value, view.storages.value
         self._guests = cluster.guests_by_vmid
-        self.placer = Placer(cluster, self.storages, to=options.to, storage=options.storage)
-        self._placer_of_all = Placer(cluster, self.storages, to=options.to, storage=options.storage)
+        self.placer = Placer(cluster, to=options.to, storage=options.storage)
+        self._placer_of_all = Placer(cluster, to=options.to, storage=options.storage)
         self._kept, self._named = choice.kept, named_vmids(parse(options.guests))
         self._selected = frozenset(backup.vmid for backup in choice.backups)
         self._takeovers = earlier_takeovers.current_takeovers(cluster, options.source) if options.source else {}
@@ -257,7 +252,7 @@ class _Planner:
     def _is_excluded(self, backup: ChosenBackup, vmid: int, needs: Needs) -> bool:
         """Record why the guest is left out, if it is."""
         cluster, options = self._facts, self._options
-        own = takeover.own_instance(cluster, backup, self._guests) if backup.site else None
+        own = takeover.own_instance(cluster, backup) if backup.site else None
         if own and self._needs_nothing(backup, own, needs):
             self._leave_alone(own.vmid, backup.listed_vmid)
             return True
@@ -267,7 +262,7 @@ class _Planner:
             return is_blocked
         # Report a full storage now, and not only after the mapping was added.
         full = self._placer_of_all.place(backup, home="", start=False).finding
-        if not self._blocks(backup, takeover.mapping_finding(cluster, backup, self.storages, options)):
+        if not self._blocks(backup, takeover.mapping_finding(cluster, backup, options)):
             return is_blocked
         if full and full.code == TARGET_STORAGE_FULL:
             self.decision.findings.append(full)
@@ -292,7 +287,7 @@ class _Planner:
             if not _is_superseded(self._facts, vmid, backup.site):
                 yield originals.unexplained_data_finding(self._facts, backup)
             if self._options.held and vmid in self._guests and self._is_held_by_node_restore(vmid):
-                yield originals.surviving_disks_finding(self._facts, self._guests[vmid], self.storages)
+                yield originals.surviving_disks_finding(self._facts, self._guests[vmid])
         elif use := originals.use_of_vmid(self._facts, vmid):
             yield VMID_IN_USE.finding(str(vmid), f"cannot restore guest {backup.vmid} as {vmid}: {use}")
         yield refused_vmid_finding(self._facts, backup.vmid, vmid)
@@ -345,9 +340,7 @@ class _Planner:
         return not is_template and is_wanted_running(DEFAULT_START, guest, was_running, may_be_held=False)
 
     def _with_original(self, guest: RestoredGuest, backup: ChosenBackup, existing: Guest | None) -> RestoredGuest:
-        volumes = originals.volumes_to_rename(
-            self._facts, backup, target=guest.node, key=self._key, storages=self.storages
-        )
+        volumes = originals.volumes_to_rename(self._facts, backup, target=guest.node, key=self._key)
         guest = replace(guest, volumes=volumes, unsaved=tuple(originals.unsaved_disks(backup, existing).items()))
         if existing is None:
             return guest
@@ -383,7 +376,8 @@ class _Planner:
             if (peer := job.source if job.target == guest.node else job.target)
             and originals.may_keep_old_volumes(self._facts, backup, peer)
         ]
-        keep = [job.id for job in unread if not job.disabled or (held and job.id in held.replication_jobs)]
+        enabled = [job.id for job in jobs if not job.disabled or (held and job.id in held.replication_jobs)]
+        keep = [job.id for job in unread if job.id in enabled]
         has_stale_copy = bool(unread or (jobs and guest.old and guest.old.offline))
         if state and (has_stale_copy or (state in _RUNNING_STATES and not guest.start)):
             keep.append(hold.KEEP_HA)
@@ -392,11 +386,7 @@ class _Planner:
             needs_hold=needs_hold,
             was_held=held is not None,
             keep_held=tuple(keep),
-            released_jobs=tuple(
-                job.id
-                for job in jobs
-                if job.id not in keep and (not job.disabled or (held and job.id in held.replication_jobs))
-            ),
+            released_jobs=tuple(job for job in enabled if job not in keep),
             enables_ha=bool(state) and state not in _RUNNING_STATES and guest.start and not has_stale_copy,
         )
 

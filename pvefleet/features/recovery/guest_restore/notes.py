@@ -9,7 +9,7 @@ from itertools import count
 
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.findings.rescue import failback_command, salvage_command
-from pvefleet.core.formatting import listed
+from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.outcome import Outcome
@@ -81,8 +81,12 @@ def restore_advice(
     elif outcome.incomplete:
         yield from kept_notes([lane.guest for lane in lanes if lane.acted("aside", "restore")], key)
         yield from next_steps([lane.guest for lane in lanes if lane.is_restored], backups)
-    if outcome.incomplete:
-        yield from held_notes([lane.guest.vmid for lane in lanes if lane.awaits_release])
+    if outcome.incomplete and (held := [lane.guest.vmid for lane in lanes if lane.awaits_release]):
+        yield remark(
+            f"HA, onboot, replication and backups stay disabled for {format_vmids(held)}, including the whole backup "
+            "job of a pool; run.resume continues with the missing steps, and run.undo puts back the guests that are "
+            "not restored"
+        )
     if not (cluster and outcome.failed):
         return
     damaged = [lane.guest for lane in lanes if lane.has_damaged_backup(cluster)]
@@ -93,7 +97,7 @@ def restore_advice(
     unstarted = (lane.guest for lane in lanes if lane.failed("start") and not lane.failed(*_BEFORE_START))
     if vmids := [guest.vmid for guest in unstarted if guest.link]:
         # The command checks the other cluster again, and then starts and releases the guests.
-        yield suggest(TaskCall("guest.start", _selector(vmids)).stating_off(options.off))
+        yield suggest(TaskCall("guest.start", selector_for(sorted(vmids))).stating_off(options.off))
 
 
 def kept_notes(guests: Sequence[RestoredGuest], key: str) -> Iterator[NextStep]:
@@ -160,12 +164,12 @@ def next_steps(guests: Sequence[RestoredGuest], backups: Mapping[int, ChosenBack
     if ignored := [guest.vmid for guest in released if KEEP_HA in guest.keep_held]:
         yield pvefleet_step(
             f"HA still ignores {format_vmids(ignored)}; once replication works and HA may start the guests",
-            TaskCall("ha.set", _selector(ignored), "--state", "started"),
+            TaskCall("ha.set", selector_for(sorted(ignored)), "--state", "started"),
         )
     templates = {vmid for vmid, backup in backups.items() if ("template", "1") in backup.options}
     if stopped := [guest.vmid for guest in guests if not guest.start and guest.original not in templates]:
         yield pvefleet_step(
-            "", TaskCall("guest.start", _selector(stopped)), condition="to start the guests that are stopped"
+            "", TaskCall("guest.start", selector_for(sorted(stopped))), condition="to start the guests that are stopped"
         )
 
 
@@ -234,19 +238,5 @@ def describe_taken_over(decision: Decision, cluster: Cluster) -> str:
         kept = format_vmids(sorted(decision.kept))
         parts.append(f"to replace the backup that you chose for {kept}, pass --archive or --before")
     if stopped := [vmid for vmid in decision.taken_over if site_held_for(cluster, vmid)]:
-        parts.append(f"held until you run {PROGRAM} guest.start {_selector(stopped)}")
+        parts.append(f"held until you run {PROGRAM} guest.start {selector_for(sorted(stopped))}")
     return "; ".join(parts)
-
-
-def held_notes(vmids: Sequence[int]) -> Iterator[NextStep]:
-    """Yield a note on the guests that an unfinished run has left held."""
-    if vmids:
-        yield remark(
-            f"HA, onboot, replication and backups stay disabled for {format_vmids(vmids)}, including the whole backup "
-            "job of a pool; "
-            "run.resume continues with the missing steps, and run.undo puts back the guests that are not restored"
-        )
-
-
-def _selector(vmids: Sequence[int]) -> str:
-    return ",".join(map(str, sorted(vmids)))

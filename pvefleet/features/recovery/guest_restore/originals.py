@@ -9,7 +9,6 @@ from dataclasses import replace
 from itertools import count
 
 from parsers.guest_conf import GuestConf
-from parsers.storage_cfg import Storage
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guest_restore import (
@@ -32,7 +31,7 @@ from pvefleet.features.guests.comparison.findings import data_finding, doubt_fin
 from pvefleet.features.guests.comparison.staleness import awaits_verification, is_from_rebuild, recent_rebuild
 from pvefleet.features.guests.needs import needs_from_config
 from pvefleet.features.guests.sources.archive_configs import DiskContent
-from pvefleet.features.guests.steps.gates import format_vmids
+from pvefleet.features.guests.steps.gates import format_vmids, known_pool
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.recovery.guest_restore import checks
 from pvefleet.features.recovery.guest_restore.choice import ChosenBackup
@@ -133,20 +132,19 @@ def _borrowed_volumes(cluster: Cluster) -> frozenset[str]:
     )
 
 
-def volumes_to_rename(
-    cluster: Cluster, backup: ChosenBackup, *, target: str, key: str, storages: Mapping[str, Storage]
-) -> tuple[OldVolume, ...]:
+def volumes_to_rename(cluster: Cluster, backup: ChosenBackup, *, target: str, key: str) -> tuple[OldVolume, ...]:
     """Return the guest's ZFS volumes on all nodes, which replication of the restored guest would delete as stale.
 
     A VM disk that is not in the backup keeps its name on the *target*, where it becomes an unused disk of the VM.
     """
+    storages = cluster.storages.value
     dropped = {
         f"{storages[disk.storage].get('pool')}/{disk.volume.partition(':')[2]}"
         for disk in backup.disks
         if disk.content in (DiskContent.DROPPED, DiskContent.REFERENCED) and disk.storage in storages
     }
     return tuple(
-        OldVolume(node, dataset, _free_name(cluster, node, dataset, key), _reservation(cluster, node, dataset))
+        _old_volume(cluster, node, dataset, key)
         for node, dataset in zfs_volumes(cluster).get(backup.vmid, ())
         if dataset.rpartition("/")[2] not in _borrowed_volumes(cluster)
         and not (node == target and dataset in dropped)
@@ -154,9 +152,11 @@ def volumes_to_rename(
     )
 
 
-def _reservation(cluster: Cluster, node: str, dataset: str) -> int:
-    pool = pool_of(cluster, node)
-    return pool.datasets[dataset].reservation if pool else 0
+def _old_volume(cluster: Cluster, node: str, dataset: str, key: str) -> OldVolume:
+    """Return the volume with the first new name that is free."""
+    (parent, _, name), datasets = dataset.rpartition("/"), known_pool(cluster, node).datasets
+    names = (f"{parent}/old-{key}{f'.{number}' if number > 1 else ''}-{name}" for number in count(1))
+    return OldVolume(node, dataset, next(name for name in names if name not in datasets), datasets[dataset].reservation)
 
 
 def may_keep_old_volumes(cluster: Cluster, backup: ChosenBackup, node: str) -> bool:
@@ -172,12 +172,6 @@ def pool_hiding_volumes(cluster: Cluster, backup: ChosenBackup, node: str) -> Un
     return next(
         filter(None, (unavailable_for_guest(cluster, node, backup.vmid, conf) for conf in configs if conf)), None
     )
-
-
-def _free_name(cluster: Cluster, node: str, dataset: str, key: str) -> str:
-    (parent, _, name), pool = dataset.rpartition("/"), pool_of(cluster, node)
-    names = (f"{parent}/old-{key}{f'.{number}' if number > 1 else ''}-{name}" for number in count(1))
-    return next(name for name in names if pool is None or name not in pool.datasets)
 
 
 def unsaved_disks(backup: ChosenBackup, guest: Guest | None) -> dict[str, str]:
@@ -291,14 +285,14 @@ def _why_dead_owner_may_run(cluster: Cluster, owner: str) -> tuple[str, Fix] | N
     return down.why, _NODE_DOWN_FIX if is_known else _FORMER_NODE_FIX
 
 
-def surviving_disks_finding(cluster: Cluster, guest: Guest, storages: Mapping[str, Storage]) -> Finding | None:
+def surviving_disks_finding(cluster: Cluster, guest: Guest) -> Finding | None:
     """Return a finding if any disk of a held guest exists, or may exist."""
     if guest.conf and (unavailable := unavailable_for_guest(cluster, guest.node, guest.vmid)):
         message = f"guest {guest.vmid} is held, and may have disks that are newer than the backup: {unavailable.why}"
         fix = (manual_step("restore the guest without --held", condition=POOL_IS_LOST), *unavailable.fix)
         return HELD_GUEST_HAS_DISKS.finding(str(guest.vmid), message, fix=fix)
     volumes = [volume for volume in disk_volumes(guest.conf) if not volume.startswith("/")] if guest.conf else []
-    states = {volume: _has_survived(cluster, guest, volume, storages) for volume in volumes}
+    states = {volume: _has_survived(cluster, guest, volume) for volume in volumes}
     if guest.conf and all(state is False for state in states.values()):
         return None
     labels = {True: "exists", False: "is missing", None: "may exist: its storage could not be listed"}
@@ -334,9 +328,9 @@ def unsearched_findings(cluster: Cluster, vmids: Sequence[int]) -> Iterator[Find
         yield from doubt_findings(doubt for doubt in doubts if cluster.responding_node(doubt.node))
 
 
-def _has_survived(cluster: Cluster, guest: Guest, volume: str, storages: Mapping[str, Storage]) -> bool | None:
+def _has_survived(cluster: Cluster, guest: Guest, volume: str) -> bool | None:
     """Return whether a volume exists on the guest's node; None if that is unknown."""
-    name, pool = volume.partition(":")[0], pool_of(cluster, guest.node)
+    name, pool, storages = volume.partition(":")[0], pool_of(cluster, guest.node), cluster.storages.value
     if name in storages and is_local_zfs(storages[name]) and pool is not None:
         return dataset_of(volume, storages) in pool.datasets
     visible = cluster.node(guest.node)[HELD_VOLUMES].or_none

@@ -69,8 +69,8 @@ class Placer:
     *to* and *storage* are the values of ``--to`` and ``--storage``.
     """
 
-    def __init__(self, cluster: Cluster, storages: Mapping[str, Storage], *, to: str, storage: str) -> None:
-        self._storages, self._to, self._storage = storages, to, storage
+    def __init__(self, cluster: Cluster, *, to: str, storage: str) -> None:
+        self._storages, self._to, self._storage = cluster.replication.storages.value, to, storage
         self._nodes = {name: target_node(cluster, name) for name in writable_nodes(cluster)}
         rows = {
             (node.name, row.name): row for node in cluster.responding_nodes for row in node.storage_states.or_else(())

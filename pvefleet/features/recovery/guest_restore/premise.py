@@ -8,7 +8,6 @@ from pvefleet.features.guests.backup.hold import HeldFor
 from pvefleet.features.guests.backup.other_site import SiteLink
 from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
-from pvefleet.features.ha.rule_request import sid_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,11 +127,6 @@ class RestoredGuest:
     def place(self) -> PlacedGuest:
         """The guest on its target node."""
         return PlacedGuest(self.vmid, self.type, self.node)
-
-    @property
-    def sid(self) -> str:
-        """The guest's HA service ID."""
-        return sid_of(self.place)
 
     @property
     def needs_release(self) -> bool:

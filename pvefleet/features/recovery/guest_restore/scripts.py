@@ -125,7 +125,8 @@ class GuestCommands:
         if old := self.guest.old:
             node, offline = (self.guest.node, old.pve_node) if old.offline else (old.node, "")
             note = f"mv {self._old_config} {ASIDE}/{self.key}/"
-            yield self._script(node, _MOVE_CONFIG, (self._old_config, offline), note, may_refuse=True)
+            argv = self._argv(_MOVE_CONFIG, self._old_config, offline)
+            yield Command(node, argv, _COMMAND_SECONDS, note=note, may_refuse=True)
         yield from self._rename(back=False)
 
     def put_back(self) -> Iterator[Command]:
@@ -133,10 +134,10 @@ class GuestCommands:
         node, old = self.guest.node, self._old_config
         note = "set aside the configuration and volumes of a failed restore, if any"
         seconds = _COMMAND_SECONDS * (1 + len(self.guest.targets))
-        yield self._script(node, _CLEAR, (self._new_config,), note, may_refuse=True, seconds=seconds)
+        yield Command(node, self._argv(_CLEAR, self._new_config), seconds, note=note, may_refuse=True)
         yield from self._rename(back=True)
         note = f"mv {ASIDE}/{self.key}/{self.guest.vmid}.conf {old}" if old else "put back the firewall rules, if any"
-        yield self._script(node, _FINISH_UNDO, (old,), note, may_refuse=False)
+        yield Command(node, self._argv(_FINISH_UNDO, old), _COMMAND_SECONDS, note=note)
 
     def restore(self) -> Command:
         """Return the command that runs the native restore. If it moves the old configuration, a failure returns it."""
@@ -178,23 +179,11 @@ class GuestCommands:
                 note += f"; zfs set refreservation={value}"
             names = [name for volume in volumes for name in (volume.dataset, volume.aside, str(volume.reservation))]
             script, seconds = _RENAME_BACK if back else _RENAME, _COMMAND_SECONDS * len(pairs)
-            yield self._script(node, script, names, note, may_refuse=back, seconds=seconds)
+            yield Command(node, self._argv(script, *names), seconds, note=note, may_refuse=back)
 
-    def _argv(self, script: str, arguments: Sequence[str]) -> tuple[str, ...]:
+    def _argv(self, script: str, *arguments: str) -> tuple[str, ...]:
         return ("/bin/sh", "-c", script, "pvefleet-restore", str(self.guest.vmid), self.key, *arguments)
-
-    def _script(
-        self,
-        node: str,
-        script: str,
-        arguments: Sequence[str],
-        note: str,
-        *,
-        may_refuse: bool,
-        seconds: float = _COMMAND_SECONDS,
-    ) -> Command:
-        return Command(node, self._argv(script, arguments), seconds, note=note, may_refuse=may_refuse)
 
     def _queued(self, script: str, arguments: Sequence[str], note: str) -> Command:
         queued = Queued(self.task, UNLIMITED, self.options.parallel, revocable=True)
-        return Command(self.guest.node, self._argv(script, arguments), BEGIN_SECONDS, note=note, queued=queued)
+        return Command(self.guest.node, self._argv(script, *arguments), BEGIN_SECONDS, note=note, queued=queued)

@@ -10,7 +10,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guest_restore import DELETED_GUESTS_SKIPPED
 from pvefleet.core.findings.standby import SOURCE_BACKUPS_MISSING, SOURCE_GUESTS_UNKNOWN
-from pvefleet.core.formatting import listed
+from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.inventory import Standby
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.backup.other_site import SiteGuests, link_of
@@ -99,5 +99,5 @@ def source_findings(
     deleted = sorted(_backed_up(cluster, options) - {*vmids, *existing})
     if skipped := [vmid for vmid in deleted if points_of(cluster, options, vmid)[0].storage not in foreign]:
         message = f"deleted guests have backups, but are restored only if you name their VMIDs: {listed(skipped)}"
-        guests = (",".join(map(str, skipped)), *options.source_arguments)
+        guests = (selector_for(skipped), *options.source_arguments)
         yield DELETED_GUESTS_SKIPPED.finding(cluster.name or "cluster", message, guests=guests)

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from dataclasses import replace
 from itertools import count
 
 from parsers.guest_conf import GuestConf
-from parsers.storage_cfg import Storage
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.standby import MAPPING_MISSING, VMID_COLLISION
@@ -98,14 +96,13 @@ def is_taken_over(cluster: Cluster, backup: ChosenBackup, existing: Guest | None
     return record is not None and record.source == backup.site and _is_same_guest(backup, existing)
 
 
-def is_same_template(backup: ChosenBackup, existing: Guest | None) -> bool:
+def is_same_template(backup: ChosenBackup, existing: Guest) -> bool:
     """Check whether the backup is that of the template *existing*, whose disks never change."""
-    is_template = existing is not None and existing.is_template
-    return is_template and needs_after_restore(backup, {}).template and _shares_identity(backup, existing)
+    return existing.is_template and needs_after_restore(backup, {}).template and _shares_identity(backup, existing)
 
 
-def _shares_identity(backup: ChosenBackup, guest: Guest | None) -> bool:
-    identity = guest_identity(guest.type, guest.conf) if guest and guest.conf else ()
+def _shares_identity(backup: ChosenBackup, guest: Guest) -> bool:
+    identity = guest_identity(guest.type, guest.conf) if guest.conf else ()
     return bool(set(site_link(backup).identity) & set(identity))
 
 
@@ -113,8 +110,9 @@ def _is_same_guest(backup: ChosenBackup, guest: Guest | None) -> bool:
     return guest is not None and guest.conf is not None and not originals.identity_finding(backup, guest)
 
 
-def own_instance(cluster: Cluster, backup: ChosenBackup, guests: Mapping[int, Guest]) -> Guest | None:
+def own_instance(cluster: Cluster, backup: ChosenBackup) -> Guest | None:
     """Return the backup's guest in this cluster, which may have another VMID, or else the guest that has its VMID."""
+    guests = cluster.guests_by_vmid
     existing, link = guests.get(backup.vmid), site_link(backup)
     if _is_same_guest(backup, existing):
         return existing
@@ -191,10 +189,9 @@ def data_loss(cluster: Cluster, backup: ChosenBackup, age: int) -> int:
     return age if stopped is None else max(0, stopped - backup.taken)
 
 
-def mapping_finding(
-    cluster: Cluster, backup: ChosenBackup, storages: Mapping[str, Storage], options: RestoreOptions
-) -> Finding | None:
+def mapping_finding(cluster: Cluster, backup: ChosenBackup, options: RestoreOptions) -> Finding | None:
     """Return a finding with all storages and bridges of the guest that no possible target node has."""
+    storages = cluster.storages.value
     names = [name for name in checks.writable_nodes(cluster) if name in backup.nodes and options.to in ("", name)]
     hosts = [target_node(cluster, name).machinery for name in names]
     bridges = set(needs_after_restore(backup, storages).bridges) if hosts and all(hosts) else set()

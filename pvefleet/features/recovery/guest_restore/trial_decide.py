@@ -7,13 +7,11 @@ from dataclasses import dataclass, field, replace
 from itertools import accumulate, islice, repeat
 
 from parsers.storage_cfg import Storage
-from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guest_restore import VMID_IN_USE
 from pvefleet.core.findings.restore_tests import NO_NODE_FOR_TEST, TEMPLATES_NOT_TESTED, TEST_MAY_FILL_STORAGE
-from pvefleet.core.formatting import listed, size
-from pvefleet.core.task_call import TaskCall
+from pvefleet.core.formatting import listed, selector_for, size
 from pvefleet.features.guests.backup.restore_tests import guest_identity, marker, recorded_tests
 from pvefleet.features.guests.needs import MIB, Needs
 from pvefleet.features.guests.placement.node_fit import can_start
@@ -62,8 +60,12 @@ class TrialDecision:
 
 def decide_tests(cluster: Cluster, request: TrialRequest, accepted: Collection[str] = ()) -> TrialDecision:
     """Return the decision. *accepted* risks are ``CODE:SUBJECT``, and remain among the findings."""
-    storages, choice = _required_storages(cluster, request), request.choice
-    guests = cluster.guests_by_vmid
+    choice, records = request.choice, recorded_tests(cluster)
+    checks.require_ready_cluster(cluster, "test a restore", records="earlier tests", has_records=records is not None)
+    for backup in choice.backups:
+        if records and backup.vmid in records.newer_format:
+            raise Refused(f"a newer pvefleet has recorded the tests of guest {backup.vmid}", hint="upgrade pvefleet")
+    storages, guests = cluster.storages.value, cluster.guests_by_vmid
     decision = TrialDecision([], [*choice.unusable], {int(finding.subject): finding for finding in choice.unusable})
     templates, test_ids = [], set[int]()
     for backup in choice.backups:
@@ -75,7 +77,7 @@ def decide_tests(cluster: Cluster, request: TrialRequest, accepted: Collection[s
         test_id, id_finding = _spare_id(cluster, request, backup.vmid, test_ids)
         candidates = [request.options.to] if request.options.to else [*backup.nodes]
         candidates.sort(key=lambda name: guest is None or name != guest.node)
-        node, node_finding = _choose_node(cluster, backup, needs, candidates, storages, storage)
+        node, node_finding = _choose_node(cluster, backup, needs, candidates, storage)
         other_guest = originals.identity_finding(backup, guest) if guest else None
         findings = [finding for finding in (id_finding, other_guest, node_finding) if finding]
         decision.findings += findings
@@ -101,23 +103,9 @@ def decide_tests(cluster: Cluster, request: TrialRequest, accepted: Collection[s
         )
         decision.tests.append(plan)
     if templates:
-        message, selector = f"skipping templates: {listed(templates)}", ",".join(map(str, templates))
+        message, selector = f"skipping templates: {listed(templates)}", selector_for(templates)
         decision.findings.append(TEMPLATES_NOT_TESTED.finding(cluster.name or "cluster", message, guests=selector))
     return decision
-
-
-def _required_storages(cluster: Cluster, request: TrialRequest) -> Mapping[str, Storage]:
-    """Return the cluster's storages. Raise Refused if no test is possible, or the facts cannot tell."""
-    view, records, hint = cluster.replication, recorded_tests(cluster), TaskCall("cluster.status")
-    if why := checks.why_cluster_is_not_ready(cluster):
-        raise Refused(f"cannot test a restore: {why}", hint=hint)
-    if not view.storages.is_read or view.file is None or records is None or not cluster.ha_resources.is_read:
-        unread = "the storages, replication jobs, HA resources or earlier tests"
-        raise Refused(f"cannot test a restore: {unread} could not be read", hint=suggest(TaskCall("cluster.check")))
-    for backup in request.choice.backups:
-        if backup.vmid in records.newer_format:
-            raise Refused(f"a newer pvefleet has recorded the tests of guest {backup.vmid}", hint="upgrade pvefleet")
-    return view.storages.value
 
 
 def _isolated_needs(backup: ChosenBackup, storages: Mapping[str, Storage]) -> Needs:
@@ -145,12 +133,7 @@ def _spare_id(cluster: Cluster, request: TrialRequest, vmid: int, taken: Collect
 
 
 def _choose_node(
-    cluster: Cluster,
-    backup: ChosenBackup,
-    needs: Needs,
-    candidates: list[str],
-    storages: Mapping[str, Storage],
-    storage: str,
+    cluster: Cluster, backup: ChosenBackup, needs: Needs, candidates: list[str], storage: str
 ) -> tuple[str, Finding | None]:
     """Return the first node without a finding, or else the one that comes closest. Tests never overlap."""
     subject, prefix = str(backup.vmid), f"cannot test guest {backup.vmid}"
@@ -158,9 +141,7 @@ def _choose_node(
     unfit: list[str] = []
     tight: list[tuple[str, Finding]] = []
     for node in candidates:
-        placement = Placer(cluster, storages, to=node, storage=storage).place(
-            backup, home=node, start=False, allow_full=True
-        )
+        placement = Placer(cluster, to=node, storage=storage).place(backup, home=node, start=False, allow_full=True)
         if not placement.node:
             unable += filter(None, [placement.finding])
         elif problem := next(_start_problems(cluster, needs, node), ""):
