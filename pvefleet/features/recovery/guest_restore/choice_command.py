@@ -15,13 +15,12 @@ from pvefleet.facts.backup.takeovers import TAKEOVERS
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.guests.backup.other_site import unknown_site_finding
 from pvefleet.features.guests.selector import named_vmids, parse
-from pvefleet.features.recovery.guest_restore import earlier_takeovers
 from pvefleet.features.recovery.guest_restore.archive_command import read_archive_configs
 from pvefleet.features.recovery.guest_restore.choice import READS, Choice, choose_backups, points_to_read
 from pvefleet.features.recovery.guest_restore.listing_command import read_restore_points
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.features.recovery.guest_restore.selection import selected_vmids, source_findings, source_storage_finding
-from pvefleet.features.recovery.guest_restore.takeover import mapped_backup
+from pvefleet.features.recovery.guest_restore.takeover import backups_to_keep, mapped_backup
 from pvefleet.features.recovery.guest_restore.takeover_command import read_source_guests, with_sites
 from pvefleet.model.cluster import Cluster
 from pvefleet.transport.fanout import start_in_background
@@ -57,7 +56,7 @@ def find_backups(
     if (options.as_id or options.archive) and len(vmids) != 1:
         option, selected = "--as" if options.as_id else "--archive", count(len(vmids), "guest")
         raise UsageError(f"{option} needs exactly one guest, but {options.guests!r} selects {selected}")
-    kept = earlier_takeovers.backups_to_keep(cluster, options) if is_takeover else {}
+    kept = backups_to_keep(cluster, options) if is_takeover else {}
     configs = read_archive_configs(fleet, points_to_read(cluster, vmids, options, kept))
     choice = choose_backups(cluster, options, vmids, configs, kept)
     if for_test:

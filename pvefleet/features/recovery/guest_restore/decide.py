@@ -23,7 +23,7 @@ from pvefleet.features.guests.selector import named_vmids, parse
 from pvefleet.features.guests.sources.archive_configs import ArchiveDisk, DiskContent
 from pvefleet.features.guests.startup import start_rank
 from pvefleet.features.guests.storages import storages_of
-from pvefleet.features.recovery.guest_restore import checks, earlier_takeovers, originals, takeover
+from pvefleet.features.recovery.guest_restore import checks, originals, takeover
 from pvefleet.features.recovery.guest_restore.archive_check import restore_detects_damage
 from pvefleet.features.recovery.guest_restore.choice import Choice, ChosenBackup
 from pvefleet.features.recovery.guest_restore.options import NAME, RestoreOptions, Start
@@ -145,7 +145,7 @@ class _Planner:
         self._placer_of_all = Placer(cluster, to=options.to, storage=options.storage)
         self._kept, self._named = choice.kept, named_vmids(parse(options.guests))
         self._selected = frozenset(backup.vmid for backup in choice.backups)
-        self._takeovers = earlier_takeovers.current_takeovers(cluster, options.source) if options.source else {}
+        self._takeovers = takeover.current_takeovers(cluster, options.source) if options.source else {}
         self.decision = Decision()
 
     def add_unusable(self, finding: Finding) -> None:
@@ -163,7 +163,7 @@ class _Planner:
         existing, is_copy = self._guests.get(vmid), vmid != backup.vmid
         receipts = (f"restored-{vmid}-{self._key}",)
         is_restored = existing is not None and checks.has_receipt(cluster, node=existing.node, receipts=receipts).met
-        earlier_key = earlier_takeovers.restore_key(cluster, backup, existing) if backup.site else ""
+        earlier_key = takeover.restore_key(cluster, backup, existing) if backup.site else ""
         is_restored |= bool(earlier_key)
         should_start = replace(needs, onboot=needs.onboot or backup.should_run)
         if not is_restored and self._is_excluded(backup, vmid, should_start):
@@ -244,7 +244,7 @@ class _Planner:
         is_kept = backup.listed_vmid in self._kept and backup.listed_vmid in self._takeovers
         if is_named and not is_kept:
             return False
-        if earlier_takeovers.restore_key(self._facts, backup, own):
+        if takeover.restore_key(self._facts, backup, own):
             # The guest is held under another VMID. The advice for that collision starts it.
             return not self._starts(own.vmid, needs, own, is_copy=False)
         return is_kept or not is_held
