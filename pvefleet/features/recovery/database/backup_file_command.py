@@ -37,9 +37,9 @@ def read_planned_database(planned: DatabaseBackup, passphrase_file: str, node: s
     return _open(planned.path, passphrase_file, node, interactive)[1]
 
 
-def check_database(database: bytes, wal: bytes = b"") -> DatabaseCopy:
-    """Return the defects, version, identity and files of the content of a config.db and its write-ahead log.
+def check_database(database: bytes) -> DatabaseCopy:
+    """Return the defects, version, identity and files of the content of a config.db.
 
     The database is intact if the result has no ``defects``. SQLite reads it from a private temporary directory.
     """
-    return copy_from(describe_tree(check_files(DatabaseFiles(database, wal))))
+    return copy_from(describe_tree(check_files(DatabaseFiles(database))))

@@ -83,12 +83,11 @@ def decide(cluster: Cluster, node: ClusterNode, request: SourceRequest) -> Decis
             message = f"{peers[0]} is online, and an older copy must not replace its database"
             return Decision(findings=(kinds.PEER_HAS_DATABASE.finding(node.name, message, fix=_USE_PEERS),))
         return Decision(Method.PEERS, tuple(_peer_risks(cluster, node, damaged, peers)), peers)
-    findings = (*peer_blockers(cluster, node), *_damaged_peer_risks(cluster, node, damaged))
     decision = _own_source(cluster, node, damaged, request)
-    if sources.is_clustered(cluster, node):
-        findings += tuple(map(_with_effect_on_peers, decision.findings))
-        return replace(decision, findings=findings)
-    return decision
+    if not sources.is_clustered(cluster, node):
+        return decision
+    findings = (*peer_blockers(cluster, node), *_damaged_peer_risks(cluster, node, damaged))
+    return replace(decision, findings=(*findings, *map(_with_effect_on_peers, decision.findings)))
 
 
 def _with_effect_on_peers(finding: Finding) -> Finding:
@@ -156,7 +155,7 @@ def _damaged_peers(cluster: Cluster, node: ClusterNode) -> dict[str, DatabaseCop
 
 
 def _damaged_peer_risks(cluster: Cluster, node: ClusterNode, damaged: DatabaseCopy) -> Iterator[Finding]:
-    if sources.is_clustered(cluster, node) and (peers := _damaged_peers(cluster, node)):
+    if peers := _damaged_peers(cluster, node):
         evidence = [
             f"{name}: version {copy.version}, {'all rows are readable' if copy.is_complete else 'rows are lost'}"
             for name, copy in {node.name: damaged, **peers}.items()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.core.advice import NextStep, pvefleet_step, remark, suggest
@@ -155,7 +155,7 @@ class RepairDatabase(Procedure[RepairPremise]):
         if decision.needs_memory:
             changes += ("+ the files that are lost on the disk are taken from the running pmxcfs",)
         if backup and backup.copy:
-            changes += backup_lines(check.copy, backup.copy)
+            changes += _limited(list(_file_changes(check.copy, backup.copy)))
         names = cluster.names
         owners = _new_owners(cluster, decision, check.copy)
         return RepairPremise(
@@ -239,50 +239,39 @@ class RepairDatabase(Procedure[RepairPremise]):
         uploads = [self._upload(swap_program.UPLOADED_BACKUP, secret=_BACKUP_SECRET)] if self.source.file else []
         # The old file would only stop a pmxcfs that was running, or that has the cluster's current database.
         can_undo = premise.method is not Method.PEERS and not premise.was_running
-        yield Lane(
-            (
-                ActionStep(
-                    id=f"replace/{self.node}",
-                    title=title,
-                    gate=self._gate(premise),
-                    act=(*uploads, *self._commands(order, note)),
-                    gives_quorum=self._released_starts(premise),
-                    done=(partial(is_repaired, node=self.node, repair=self.repair_id),),
-                    settled=(partial(is_intact, node=self.node),),
-                    watch=(detached.watch_task(self.node, TASK),),
-                    timeout=_TASK_SECONDS,
-                    expects=expected_findings.service_restarts(self.node),
-                    revert=Revert.on_undo(self._undo_step(premise)) if can_undo else None,
-                ),
-            )
-        )
+        done = partial(is_repaired, node=self.node, repair=self.repair_id)
+        step = self._swap_step(premise, "replace", title, (*uploads, *self._commands(order, note)), done)
+        revert = Revert.on_undo(self._undo_step(premise)) if can_undo else None
+        yield Lane((replace(step, settled=(partial(is_intact, node=self.node),), revert=revert),))
 
-    def _released_starts(self, premise: RepairPremise) -> ReleasedStarts:
-        return ReleasedStarts(
-            (self.node,), prevents_all=premise.holds_guests, repairs_pmxcfs=True, assumed=premise.guests
-        )
-
-    def _gate(self, premise: RepairPremise) -> tuple[Check, ...]:
+    def _swap_step(
+        self, premise: RepairPremise, action: str, title: str, act: tuple[Command, ...], done: Check
+    ) -> ActionStep:
+        """Return a step that swaps the database in either direction."""
         source = has_supplying_peer if premise.method is Method.PEERS else has_no_other_source
-        return (
-            partial(detached_tasks.is_not_running, node=self.node, task=TASK),
-            partial(can_stop_pmxcfs, node=self.node),
-            partial(source, node=self.node),
-        )
-
-    def _undo_step(self, premise: RepairPremise) -> ActionStep:
-        order = SwapOrder(self.repair_id, swap_program.UNDO, premise.pve_name)
         return ActionStep(
-            id=f"put-back/{self.node}",
-            title="put the old database back",
-            gate=self._gate(premise),
-            act=self._commands(order, "stop the HA services and pve-cluster; put the old config.db back"),
-            gives_quorum=self._released_starts(premise),
-            done=(partial(has_old_database, node=self.node, repair=self.repair_id),),
+            id=f"{action}/{self.node}",
+            title=title,
+            gate=(
+                partial(detached_tasks.is_not_running, node=self.node, task=TASK),
+                partial(can_stop_pmxcfs, node=self.node),
+                partial(source, node=self.node),
+            ),
+            act=act,
+            gives_quorum=ReleasedStarts(
+                (self.node,), prevents_all=premise.holds_guests, repairs_pmxcfs=True, assumed=premise.guests
+            ),
+            done=(done,),
             watch=(detached.watch_task(self.node, TASK),),
             timeout=_TASK_SECONDS,
             expects=expected_findings.service_restarts(self.node),
         )
+
+    def _undo_step(self, premise: RepairPremise) -> ActionStep:
+        order = SwapOrder(self.repair_id, swap_program.UNDO, premise.pve_name)
+        act = self._commands(order, "stop the HA services and pve-cluster; put the old config.db back")
+        done = partial(has_old_database, node=self.node, repair=self.repair_id)
+        return self._swap_step(premise, "put-back", "put the old database back", act, done)
 
     def _commands(self, order: SwapOrder, note: str) -> tuple[Command, ...]:
         program = python_program(swap_program.__name__, "sys.exit(main())\n")
@@ -314,12 +303,8 @@ def defect_lines(damaged: DatabaseCopy, *, with_repairs: bool) -> tuple[str, ...
     )
 
 
-def backup_lines(damaged: DatabaseCopy, backup: DatabaseCopy) -> tuple[str, ...]:
-    """Return a line for each file that differs between the readable part of *damaged* and *backup*."""
-    return _limited(list(_file_changes(damaged, backup)))
-
-
 def _file_changes(damaged: DatabaseCopy, backup: DatabaseCopy) -> Iterator[str]:
+    """Yield a line for each file that differs between the readable part of *damaged* and *backup*."""
     for path in sorted(damaged.files.keys() | backup.files.keys()):
         if _STATUS_FILE.search(path) or path == "corosync.conf":
             continue
