@@ -5,9 +5,10 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -71,7 +72,8 @@ def backup(fleet: Fleet, *, to: str, with_secrets: bool, passphrase_file: str = 
     name = new_run_id(fleet)
     if destination is not None:
         store_command.create_directory(destination / name)
-    outcomes = fleet.fan_out(_backup_creator(name, count), nodes=fleet.target_nodes(), seconds=_SECONDS)
+    create = partial(_create_backup, name=name, count=count)
+    outcomes = fleet.fan_out(create, nodes=fleet.target_nodes(), seconds=_SECONDS)
     rows = tuple(outcome.value or BackupRow(outcome.node, error=_error_text(outcome)) for outcome in outcomes)
     report = BackupReport(fleet.cluster or fleet.here, name, rows, DECRYPT if with_secrets else "", ExitCode.OK)
     if destination is not None:
@@ -90,30 +92,26 @@ def _parse_keep(keep: str) -> int:
     return int(keep or 0)
 
 
-def _backup_creator(name: str, count: int) -> Callable[[Node], BackupRow]:
-    data = backup_program().encode()
-
-    def work(node: Node) -> BackupRow:
-        result = node.run(("python3", "-ISB", "-", name, REQUESTED, str(count)), timeout=_SECONDS, stdin=data)
-        if result.exit != 0:
-            return BackupRow(node.name, error=_last_line(result) or f"python3 exited with status {result.exit}")
-        summary = json.loads(result.text)
-        return BackupRow(
-            node.name,
-            f"{FOLDER}/{name}",
-            summary["files"],
-            summary["bytes"],
-            summary["database_version"],
-            fingerprint=summary["fingerprint"],
-            warnings=(
-                *(f"{problem}; check it: {PROGRAM} node.check-db {node.name}" for problem in summary["problems"]),
-                *(f"{path} was not saved: {why}" for path, why in summary["unread"].items()),
-            ),
-            complete=summary["complete"],
-            removed=tuple(summary["removed"]),
-        )
-
-    return work
+def _create_backup(node: Node, *, name: str, count: int) -> BackupRow:
+    argv = ("python3", "-ISB", "-", name, REQUESTED, str(count))
+    result = node.run(argv, timeout=_SECONDS, stdin=backup_program().encode())
+    if result.exit != 0:
+        return BackupRow(node.name, error=_last_line(result) or f"python3 exited with status {result.exit}")
+    summary = json.loads(result.text)
+    return BackupRow(
+        node.name,
+        f"{FOLDER}/{name}",
+        summary["files"],
+        summary["bytes"],
+        summary["database_version"],
+        fingerprint=summary["fingerprint"],
+        warnings=(
+            *(f"{problem}; check it: {PROGRAM} node.check-db {node.name}" for problem in summary["problems"]),
+            *(f"{path} was not saved: {why}" for path, why in summary["unread"].items()),
+        ),
+        complete=summary["complete"],
+        removed=tuple(summary["removed"]),
+    )
 
 
 def _download(fleet: Fleet, report: BackupReport, directory: Path, passphrase: bytes, count: int) -> BackupReport:
@@ -124,7 +122,8 @@ def _download(fleet: Fleet, report: BackupReport, directory: Path, passphrase: b
         with suppress(OSError):
             directory.rmdir()
         return report
-    outcomes = fleet.fan_out(_backup_fetcher(report.name, bool(passphrase)), nodes=nodes, seconds=_FETCH_SECONDS)
+    fetch = partial(_fetch_backup, name=report.name, with_secrets=bool(passphrase))
+    outcomes = fleet.fan_out(fetch, nodes=nodes, seconds=_FETCH_SECONDS)
     fetched = {outcome.node: outcome.value for outcome in outcomes if outcome.value is not None}
     rows |= {out.node: replace(rows[out.node], error=_error_text(out)) for out in outcomes if out.value is None}
     members = {node: peer_members(copy.archive, copy.backup.node) for node, copy in fetched.items()}
@@ -166,27 +165,23 @@ def _download(fleet: Fleet, report: BackupReport, directory: Path, passphrase: b
     return replace(report, removed=tuple(removed), notes=(*notes, *failures))
 
 
-def _backup_fetcher(name: str, with_secrets: bool) -> Callable[[Node], _Fetched]:
+def _fetch_backup(node: Node, *, name: str, with_secrets: bool) -> _Fetched:
     argv: tuple[str, ...] = ("tar", "-C", str(FOLDER), "-cz", name)
     program = ""
     if not with_secrets:
         argv, program = ("python3", "-ISB", "-", f"{FOLDER}/{name}"), python_program(_PLAIN_PROGRAM)
-
-    def work(node: Node) -> _Fetched:
-        result = node.run(argv, timeout=_FETCH_SECONDS, stdin=program.encode())
-        reason = _last_line(result) or f"{argv[0]} exited with status {result.exit}"
-        if result.exit == 0:
-            try:
-                contents = read_archive(result.stdout, f"of {node.name}")
-            except DamagedBackup as error:
-                reason = error.reason
-            else:
-                if not (with_secrets and (missing := contents.missing_secrets_of(contents.node))):
-                    return _Fetched(result.stdout, contents)
-                reason = f"{missing[0]} is missing"
-        raise OutcomeUnknown(node.name, f"the downloaded backup is incomplete: {reason}")
-
-    return work
+    result = node.run(argv, timeout=_FETCH_SECONDS, stdin=program.encode())
+    reason = _last_line(result) or f"{argv[0]} exited with status {result.exit}"
+    if result.exit == 0:
+        try:
+            contents = read_archive(result.stdout, f"of {node.name}")
+        except DamagedBackup as error:
+            reason = error.reason
+        else:
+            if not (with_secrets and (missing := contents.missing_secrets_of(contents.node))):
+                return _Fetched(result.stdout, contents)
+            reason = f"{missing[0]} is missing"
+    raise OutcomeUnknown(node.name, f"the downloaded backup is incomplete: {reason}")
 
 
 def _key_records(stored: Sequence[Backup]) -> list[str]:

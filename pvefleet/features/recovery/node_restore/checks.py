@@ -10,7 +10,7 @@ from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings import node_restore as kinds
 from pvefleet.core.findings.evidence import SIGN_OF_LIFE
-from pvefleet.core.formatting import listed
+from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.node_name import node_name
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.steps.gates import format_vmids
@@ -299,5 +299,5 @@ def _guest_findings(situation: Situation, added: Collection[int]) -> Iterator[Fi
                 manual_step("add --guests", condition="To restore their configurations"),
                 pvefleet_step("List their backups", TaskCall("guest.backups {guests}")),
             ),
-            guests=",".join(map(str, deleted)),
+            guests=selector_for(deleted),
         )

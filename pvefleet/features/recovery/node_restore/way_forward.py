@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from dataclasses import replace
 
 from pvefleet.core.advice import (
     Fix,
@@ -75,8 +74,8 @@ def _fix_for_lost_disks(cluster: Cluster, comparison: Comparison, guest: Guest) 
     replica = max(comparison.volumes.get(vmid, ()), key=lambda volume: volume.replicated_at, default=None)
     if replica and replica.replicated_at > taken:
         command = TaskCall("guest.switchover --guests", vmid, "--to", replica.node)
-        text = "Start the guest from its replica, which is newer than any backup"
-        return (_unless_destroyed(cluster, (vmid,), pvefleet_step(text, command)),)
+        text = "start the guest from its replica, which is newer than any backup"
+        return (_unless_destroyed(cluster, (vmid,), text, command),)
     if taken:
         return (_restore_step(cluster, (vmid,)),)
     return (
@@ -88,13 +87,13 @@ def _fix_for_lost_disks(cluster: Cluster, comparison: Comparison, guest: Guest) 
 
 def _restore_step(cluster: Cluster, vmids: Collection[int]) -> NextStep:
     command = TaskCall("guest.restore", selector_for(vmids), "--held")
-    return _unless_destroyed(cluster, vmids, pvefleet_step("Restore from the newest backup", command))
+    return _unless_destroyed(cluster, vmids, "restore from the newest backup", command)
 
 
-def _unless_destroyed(cluster: Cluster, vmids: Collection[int], step: NextStep) -> NextStep:
-    if not any(is_from_rebuild(cluster, vmid) for vmid in vmids):
-        return step
-    return replace(step, text=step.text[0].lower() + step.text[1:], condition=NOT_DESTROYED)
+def _unless_destroyed(cluster: Cluster, vmids: Collection[int], text: str, command: TaskCall) -> NextStep:
+    if any(is_from_rebuild(cluster, vmid) for vmid in vmids):
+        return pvefleet_step(text, command, condition=NOT_DESTROYED)
+    return pvefleet_step(text.capitalize(), command)
 
 
 def first_action(cluster: Cluster, comparison: Comparison, *, node: str, accepted: Collection[str]) -> Fix:
