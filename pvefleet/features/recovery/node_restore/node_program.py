@@ -353,10 +353,6 @@ class Restore:
                 self._write(f"etc/pve/{path}", base64.b64decode(data))
         self._record("guests")
 
-    def discard(self) -> None:
-        """Delete the staged files, which include secrets."""
-        self._remove(f"{DIRECTORY}/payload.json")
-
     def finish(self) -> None:
         """With quorum: publish the node's keys and certificate, and start the services that act on guests."""
         self._require("pvecm", "updatecerts")
