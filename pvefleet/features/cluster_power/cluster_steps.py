@@ -19,7 +19,8 @@ from pvefleet.features.guests.steps import guest_state, start_stop
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.maintenance import node_outage
 from pvefleet.model import cluster_health
-from pvefleet.model.verdict import Check
+from pvefleet.model.cluster import Cluster
+from pvefleet.model.verdict import MET, Check, Verdict, unmet
 
 _TIMEOUT = 600.0
 _TASK_WAIT_SECONDS = 900.0
@@ -184,3 +185,21 @@ def wait_for_cluster_step(excluded: Sequence[str]) -> VerificationStep:
         expects=expected_findings.CLUSTER_START,
         stable_for=_STABLE_SECONDS,
     )
+
+
+def wait_for_storages_step(level: int, storages: Sequence[str]) -> VerificationStep:
+    """Return the step that waits until the providers of one *level* have booted and serve their *storages*."""
+    return VerificationStep(
+        id=f"storages/{level}",
+        title=f"wait for storage {listed(storages)} to become active",
+        done=(partial(_are_active, names=tuple(storages)),),
+        timeout=_TIMEOUT,
+    )
+
+
+def _are_active(cluster: Cluster, *, names: Sequence[str]) -> Verdict:
+    for node in cluster.responding_nodes:
+        for storage in node.storage_states.value:
+            if storage.name in names and storage.status not in ("active", "disabled"):
+                return unmet(f"storage {storage.name} is not active on {node.name}")
+    return MET

@@ -39,8 +39,13 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
-from pvefleet.features.cluster_power import autostart, cluster_checks, cluster_steps, provider_order, shutdown_marker
-from pvefleet.features.cluster_power.startup_order import ClusterGuest, shutdown_groups
+from pvefleet.features.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
+from pvefleet.features.cluster_power.startup_order import (
+    ClusterGuest,
+    providing_nodes,
+    shutdown_groups,
+    with_provider_levels,
+)
 from pvefleet.features.guests.locks.kinds import unlock_advice
 from pvefleet.features.guests.steps.downtime import impact_line
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
@@ -224,7 +229,7 @@ class ShutdownCluster(Procedure[Premise]):
                 "the nodes during the shutdown"
             )
         monitors = ceph_health.monitor_nodes(cluster)
-        servers = (*monitors, *sorted(provider_order.providing_nodes(cluster).intersection(boots)))
+        servers = (*monitors, *sorted(providing_nodes(cluster).intersection(boots)))
         return Premise(
             cluster=cluster.name,
             through=ha.through if disarms else "",
@@ -321,7 +326,7 @@ def _cluster_guests(cluster: Cluster) -> tuple[ClusterGuest, ...]:
         ha = settings_of(resource) if resource is not None and resource.state != IGNORED else None
         identity = identity_of(guest.type, guest.conf) if guest.conf else {}
         found.append(replace(ClusterGuest.of(guest), ha=ha, identity=identity))
-    return provider_order.with_provider_levels(cluster, found)
+    return with_provider_levels(cluster, found)
 
 
 def _turns(nodes: tuple[str, ...], servers: tuple[str, ...], here: str) -> tuple[tuple[str, ...], ...]:

@@ -28,8 +28,13 @@ from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, StartState
-from pvefleet.features.cluster_power import autostart, cluster_checks, cluster_steps, provider_order, shutdown_marker
-from pvefleet.features.cluster_power.startup_order import ClusterGuest, provider_level, start_groups
+from pvefleet.features.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
+from pvefleet.features.cluster_power.startup_order import (
+    ClusterGuest,
+    provider_level,
+    start_groups,
+    with_provider_levels,
+)
 from pvefleet.features.cluster_power.wanted_guests import LeftOut, left_out_guests, wanted_guests
 from pvefleet.features.guests import start_checks
 from pvefleet.features.guests.backup import hold, standby
@@ -253,7 +258,7 @@ class StartCluster(Procedure[Premise]):
             raise Refused("the guest list could not be read", hint=suggest(TaskCall("cluster.status")))
         ha = ArmHa().premise(cluster)
         places, managed = {guest.vmid: guest.node for guest in cluster.guests}, self._managed(cluster)
-        wanted, left_out = provider_order.with_provider_levels(cluster, self._wanted(cluster)), self._left_out(cluster)
+        wanted, left_out = with_provider_levels(cluster, self._wanted(cluster)), self._left_out(cluster)
         present = [guest for guest in wanted if guest.vmid not in left_out]
         still_owed = self._still_owed(left_out, managed)
         waiting = owed.owed_starts(cluster).or_else({}).keys() - {guest.vmid for guest in present}
@@ -408,7 +413,7 @@ class StartCluster(Procedure[Premise]):
                 yield cluster_steps.start_step(group, key=self.key, last=group is groups[-1])
                 storages += (name for guest in group.guests for name in guest.serves)
             if storages:
-                yield provider_order.wait_for_storages_step(level, storages)
+                yield cluster_steps.wait_for_storages_step(level, storages)
 
     def _steps(self, premise: Premise) -> Iterator[Step]:
         yield cluster_steps.wait_for_cluster_step(self._excluded_nodes)

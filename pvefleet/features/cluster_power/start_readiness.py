@@ -11,8 +11,8 @@ from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.facts.guests.room import STORAGES
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
 from pvefleet.features.cluster_power import cluster_checks, start_cluster
-from pvefleet.features.cluster_power.provider_order import with_provider_levels
 from pvefleet.features.cluster_power.start_cluster import StartCluster
+from pvefleet.features.cluster_power.startup_order import with_provider_levels
 from pvefleet.features.guest_power import was_running
 from pvefleet.features.guests.placement.fit import Doubt
 from pvefleet.features.guests.placement.node_fit import needs_of

@@ -1,13 +1,18 @@
-"""The guests of a cluster shutdown or start, and their groups in startup order."""
+"""The guests of a cluster shutdown or start, and their groups in startup order.
+
+The guests that provide a storage or the QDevice start first.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
+from pvefleet.features.guests.providers import current_providers, disk_storages, find_providers
 from pvefleet.features.guests.startup import Position, Startup, Wave, start_waves, startup_of, stop_waves
 from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.features.ha.resource_steps import HaSettings
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 
 
@@ -76,3 +81,32 @@ def _levels(guests: Sequence[ClusterGuest]) -> list[list[ClusterGuest]]:
 
 def _position(guest: ClusterGuest) -> Position:
     return Position(guest.vmid, guest.node, guest.startup.order, guest.startup.up)
+
+
+def with_provider_levels(cluster: Cluster, guests: Sequence[ClusterGuest]) -> tuple[ClusterGuest, ...]:
+    """Return *guests* with the level and the storages of each provider among them."""
+    known = cluster.guests_by_vmid
+    present = [known[guest.vmid] for guest in guests if guest.vmid in known]
+    providers = find_providers(cluster, present)
+    owners = {name: provider.vmid for name, provider in providers.storages.items() if provider.vmid is not None}
+    levels = dict.fromkeys(owners.values(), 1)
+    if providers.qdevice and providers.qdevice.vmid is not None:
+        levels[providers.qdevice.vmid] = 1
+    if not levels:
+        return tuple(guests)
+    # A provider ranks above the providers that have a disk on its storage. The number of rounds limits a cycle.
+    for _ in range(len(levels)):
+        for vmid in tuple(levels):
+            for owner in {owners[name] for name in disk_storages(known[vmid]) if name in owners} - {vmid}:
+                levels[owner] = max(levels[owner], levels[vmid] + 1)
+    used = {name for guest in present for name in disk_storages(guest)}
+    serves = {vmid: tuple(sorted(name for name in owners if owners[name] == vmid and name in used)) for vmid in levels}
+    return tuple(
+        replace(guest, provider_level=levels[guest.vmid], serves=serves[guest.vmid]) if guest.vmid in levels else guest
+        for guest in guests
+    )
+
+
+def providing_nodes(cluster: Cluster) -> set[str]:
+    """Return the nodes that serve a storage. Other nodes cannot unmount that storage once its server is off."""
+    return {provider.node for provider in current_providers(cluster).storages.values() if provider.vmid is None}

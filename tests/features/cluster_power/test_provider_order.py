@@ -8,11 +8,11 @@ import pytest
 
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.features.cluster_power import start_readiness
+from pvefleet.features.cluster_power.cluster_steps import wait_for_storages_step
 from pvefleet.features.cluster_power.emergency.procedure import EmergencyShutdown, plan_emergency
-from pvefleet.features.cluster_power.provider_order import wait_for_storages_step, with_provider_levels
 from pvefleet.features.cluster_power.shutdown_cluster import ShutdownCluster
 from pvefleet.features.cluster_power.start_cluster import StartCluster
-from pvefleet.features.cluster_power.startup_order import ClusterGuest, group_name, start_groups
+from pvefleet.features.cluster_power.startup_order import ClusterGuest, group_name, start_groups, with_provider_levels
 from tests.support.drain_stage import SHARED_DISK_CONF
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World

@@ -50,8 +50,7 @@ from pvefleet.features.cluster_power.emergency.order import (
     off_step,
 )
 from pvefleet.features.cluster_power.emergency.record import PROCEDURE, GuestRecord
-from pvefleet.features.cluster_power.provider_order import with_provider_levels
-from pvefleet.features.cluster_power.startup_order import ClusterGuest
+from pvefleet.features.cluster_power.startup_order import ClusterGuest, with_provider_levels
 from pvefleet.features.guests.providers import READS as PROVIDER_READS
 from pvefleet.features.guests.startup import startup_of
 from pvefleet.features.guests.steps.downtime import impact_line
