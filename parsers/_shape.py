@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, fields, is_dataclass
 from typing import Any
 
@@ -25,14 +26,14 @@ class Info:
     compatible: tuple[str, ...] = ("linux",)
 
 
-def as_object(record: Any, raw: bool) -> dict[str, Any]:
-    """Return one record as the result of a parser's ``parse``."""
-    return dict(shape(record, raw))
+def jc_parser(read: Callable[[str], object]) -> Callable[..., Any]:
+    """Return the ``parse`` function of a module whose records come from *read*."""
 
+    def parse(data: str, raw: bool = False, quiet: bool = False) -> Any:  # noqa: ARG001
+        """Return the records in *data* as lists and dictionaries, in jc's format."""
+        return shape(read(data), raw)
 
-def as_rows(records: Any, raw: bool) -> list[dict[str, Any]]:
-    """Return a sequence of records as the result of a parser's ``parse``."""
-    return list(shape(records, raw))
+    return parse
 
 
 def shape(record: Any, raw: bool = False) -> Any:

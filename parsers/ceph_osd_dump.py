@@ -10,10 +10,9 @@ Schema::
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 
 NAME = "ceph_osd_dump"
 info = Info("`ceph osd dump` command parser", magic_commands=("ceph osd dump",))
@@ -76,11 +75,6 @@ def read(text: str) -> OsdDump:
     )
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
-
-
 def _pool(document: Document, value: Value) -> Pool:
     pool = document.mapping(value, "a pool")
     return Pool(
@@ -95,3 +89,6 @@ def _osd(document: Document, value: Value) -> Osd:
     number = document.integer(osd, "osd", "an OSD")
     what = f"osd.{number}"
     return Osd(number, document.flag(osd, "up", what), document.flag(osd, "in", what))
+
+
+parse = jc_parser(read)

@@ -9,10 +9,9 @@ Schema::
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._json import Document
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 
 NAME = "ceph_osd_ok_to_stop"
 info = Info("`ceph osd ok-to-stop` command parser", magic_commands=("ceph osd ok-to-stop",))
@@ -54,6 +53,4 @@ def read(text: str) -> OkToStop:
     )
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
+parse = jc_parser(read)

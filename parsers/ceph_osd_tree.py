@@ -8,10 +8,9 @@ Schema::
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, as_rows
+from parsers._shape import Info, jc_parser
 
 NAME = "ceph_osd_tree"
 info = Info("`ceph osd tree` command parser", magic_commands=("ceph osd tree",))
@@ -38,14 +37,12 @@ def read(text: str) -> tuple[CrushHost, ...]:
     return tuple(_host(document, bucket) for bucket in buckets if document.text(bucket, "type", "a bucket") == "host")
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    return as_rows(read(data), raw)
-
-
 def _host(document: Document, bucket: dict[str, Value]) -> CrushHost:
     children = document.sequence(document.required(bucket, "children", "a host"), "'children'")
     if not all(type(child) is int and abs(child) < 1 << 63 for child in children):
         raise document.error("'children' must contain only numbers")
     # Buckets have negative IDs.
     return CrushHost(document.text(bucket, "name", "a host"), tuple(sorted(child for child in children if child >= 0)))
+
+
+parse = jc_parser(read)

@@ -12,10 +12,9 @@ Schema::
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 
 NAME = "ceph_status"
 info = Info("`ceph status` command parser", magic_commands=("ceph status", "ceph -s"))
@@ -99,11 +98,6 @@ def read(text: str) -> CephStatus:
     )
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
-
-
 def _monitors(document: Document, monmap: dict[str, Value]) -> int:
     """Return the number of monitors. Versions before Ceph 15 list the monitors instead of counting them."""
     if "mons" in monmap:
@@ -125,3 +119,6 @@ def _check(document: Document, name: str, value: Value) -> CheckDetail:
 def _state(document: Document, value: Value) -> tuple[str, int]:
     state = document.mapping(value, "a state of 'pgs_by_state'")
     return document.text(state, "state_name", "a state"), document.integer(state, "count", "a state")
+
+
+parse = jc_parser(read)

@@ -15,9 +15,8 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 from parsers._source import Source
 
 NAME = "corosync_cfgtool_n"
@@ -127,11 +126,6 @@ def read(text: str) -> Reachability:
     return Reachability(nodeid, local[2], records)
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
-
-
 def _link(source: Source, match: re.Match[str], line: int) -> PeerLink:
     flags = tuple(match["flags"].split())
     rest = match["rest"]
@@ -147,3 +141,6 @@ def _link(source: Source, match: re.Match[str], line: int) -> PeerLink:
         mtu=source.integer(match["mtu"], "mtu", line),
         flags=flags + tuple(rest.split()),
     )
+
+
+parse = jc_parser(read)

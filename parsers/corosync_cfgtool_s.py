@@ -15,9 +15,8 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 from parsers._source import Source
 
 NAME = "corosync_cfgtool_s"
@@ -116,11 +115,6 @@ def read(text: str) -> LinkStatus:
     return LinkStatus(heading[0], heading[1], tuple(links))
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
-
-
 def _heading(source: Source) -> tuple[tuple[int | None, str | None], list[tuple[int, str]]]:
     """Return the local node ID and transport, and the numbered lines below them."""
     lines = list(enumerate(source.lines, 1))
@@ -181,3 +175,6 @@ def _peer(source: Source, match: re.Match[str], line: int) -> LinkPeer:
     elif state.startswith("link "):
         raise source.error("unrecognized link state", line)
     return LinkPeer(number, None, state) if match["id"] else LinkPeer(None, number, state)
+
+
+parse = jc_parser(read)

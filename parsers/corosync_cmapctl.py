@@ -14,9 +14,8 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import Any
 
-from parsers._shape import Info
+from parsers._shape import Info, jc_parser
 from parsers._source import Source
 from parsers.errors import ParseError
 
@@ -134,11 +133,6 @@ def knet_links(dump: CmapDump) -> tuple[KnetLink, ...]:
     return tuple(_knet_link(dump, nodeid, link) for nodeid, link in sorted(found))
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format. Values are strings, each with its type."""
-    return {"entries": [{"key": entry.key, "type": entry.type, "value": entry.value} for entry in read(data).entries]}
-
-
 def _knet_link(dump: CmapDump, nodeid: int, link: int) -> KnetLink:
     def number(name: str) -> int:
         key = f"stats.knet.node{nodeid}.link{link}.{name}"
@@ -157,3 +151,6 @@ def _knet_link(dump: CmapDump, nodeid: int, link: int) -> KnetLink:
         latency_max=number("latency_max"),
         mtu=number("mtu"),
     )
+
+
+parse = jc_parser(lambda text: {"entries": read(text).entries})

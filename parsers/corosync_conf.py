@@ -18,11 +18,10 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, replace
-from typing import Any
 
 from parsers import _corosync_tree
 from parsers._corosync_tree import Comment, Item, Section, Setting
-from parsers._shape import Info, shape
+from parsers._shape import Info, jc_parser
 from parsers._source import ConfigurationFile
 from parsers.errors import ParseError
 
@@ -254,13 +253,6 @@ def objections(conf: CorosyncConf) -> tuple[tuple[int, str], ...]:
     return tuple(sorted(_corosync_tree.objections(conf.items)))
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    conf = read(data)
-    shown = {name: shape(getattr(conf, name), raw) for name in _PROPERTIES}
-    return {**shown, "items": shape(tuple(_corosync_tree.tree(item) for item in conf.items), raw)}
-
-
 def _missing(section: Section, key: str) -> ParseError:
     return ParseError(NAME, f"{key!r} is missing in this section", section.opening, section.line)
 
@@ -292,3 +284,12 @@ def _node(section: Section) -> ConfNode:
         votes=1 if votes is None else votes,
         addresses=tuple(sorted(addresses.items())),
     )
+
+
+def _summary(text: str) -> dict[str, object]:
+    """Return the settings that :func:`read` has checked, followed by the syntax tree."""
+    conf = read(text)
+    return {name: getattr(conf, name) for name in _PROPERTIES} | {"items": list(map(_corosync_tree.tree, conf.items))}
+
+
+parse = jc_parser(_summary)

@@ -12,10 +12,9 @@ Schema::
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._information import Values
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 from parsers._source import Source
 
 NAME = "corosync_qdevice_tool"
@@ -106,6 +105,4 @@ def read(text: str) -> QdeviceStatus:
     )
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
+parse = jc_parser(read)

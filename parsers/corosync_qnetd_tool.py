@@ -14,10 +14,9 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._information import Values
-from parsers._shape import Info, shape
+from parsers._shape import Info, jc_parser
 from parsers._source import Source
 
 NAME = "corosync_qnetd_tool"
@@ -133,13 +132,6 @@ def read_status(text: str) -> QnetdStatus:
     )
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]] | dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read` as a list, or :func:`read_status` for ``-s`` as a dictionary, in jc's format."""
-    record = read_status(data) if data.startswith("QNetd address:") else read(data)
-    result: list[dict[str, Any]] | dict[str, Any] = shape(record, raw)
-    return result
-
-
 def _cluster(name: str, values: Values, clients: list[tuple[int, Values]]) -> QnetdCluster:
     return QnetdCluster(
         name=name,
@@ -160,3 +152,6 @@ def _client(nodeid: int, values: Values) -> QnetdClient:
         vote=values.required("Vote"),
         extra=values.rest(),
     )
+
+
+parse = jc_parser(lambda text: read_status(text) if text.startswith("QNetd address:") else read(text))

@@ -24,9 +24,8 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
-from parsers._shape import Info, shape
+from parsers._shape import Info, jc_parser
 from parsers._source import Source
 
 NAME = "corosync_quorumtool"
@@ -188,12 +187,6 @@ def read_list(text: str) -> MemberList:
     return listed
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return :func:`read`, or :func:`read_list` for a lone membership table, as a dictionary in jc's format."""
-    result: dict[str, Any] = shape(read(data) if _QUORUM in data or _VOTES in data else read_list(data), raw)
-    return result
-
-
 _Sections = dict[str, list[tuple[int, str]]]
 
 
@@ -309,3 +302,6 @@ def _member(source: Source, columns: tuple[str, ...], number: int, line: str) ->
         qdevice=match["qdevice"] if "Qdevice" in columns else None,
         extra=tuple(extra),
     )
+
+
+parse = jc_parser(lambda text: read(text) if _QUORUM in text or _VOTES in text else read_list(text))

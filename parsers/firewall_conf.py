@@ -18,9 +18,8 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 from parsers._source import ConfigurationFile, Source
 
 NAME = "firewall_conf"
@@ -137,11 +136,6 @@ def read(text: str) -> FirewallConf:
     )
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
-
-
 def has_section(text: str) -> bool:
     """Check whether *text* has a section. pve-firewall treats a file without one as empty."""
     return any(_HEADER.fullmatch(line.strip()) for line in text.split("\n"))
@@ -169,3 +163,6 @@ def _rule(number: int, match: re.Match[str]) -> Rule:
     words = match[6].split()
     options = tuple((key.lstrip("-"), value) for key, value in zip(words[::2], words[1::2], strict=True))
     return Rule(number, match[0], not match[1], match[2], match[4] or match[5], match[3], options)
+
+
+parse = jc_parser(read)

@@ -19,9 +19,8 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 from parsers._source import ConfigurationFile, percent_decoded
 
 NAME = "guest_conf"
@@ -179,11 +178,6 @@ def read(text: str) -> GuestConf:
     )
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
-
-
 class _Section:
     __slots__ = ("comments", "name", "options")
 
@@ -224,3 +218,6 @@ def _snapshot(section: _Section) -> GuestSnapshot:
 def _seconds(text: str) -> int | None:
     """Return a snapshot's timestamp, or None if *text* is not an integer."""
     return int(text) if text.isascii() and text.isdigit() and len(text) < 15 else None
+
+
+parse = jc_parser(read)

@@ -9,10 +9,9 @@ Schema::
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._section_config import ConfigSection, Sections
-from parsers._shape import Info, as_rows
+from parsers._shape import Info, jc_parser
 
 NAME = "ha_groups_cfg"
 info = Info("`/etc/pve/ha/groups.cfg` file parser", ("file",), ("cat /etc/pve/ha/groups.cfg", "ha-manager groupconfig"))
@@ -51,11 +50,6 @@ def read(text: str) -> tuple[HaGroup, ...]:
     return tuple(_group(sections, section) for section in sections.all)
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    return as_rows(read(data), raw)
-
-
 def _group(sections: Sections, section: ConfigSection) -> HaGroup:
     if section.type != "group":
         raise sections.error_at(section, "expected the header of an HA group")
@@ -68,3 +62,6 @@ def _group(sections: Sections, section: ConfigSection) -> HaGroup:
         comment=section.get("comment") or "",
         extra=section.extra(_KNOWN),
     )
+
+
+parse = jc_parser(read)

@@ -19,11 +19,10 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
 from parsers import lrm_status, manager_status
 from parsers._json import Document
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 from parsers._source import Source
 from parsers.lrm_status import LrmStatus
 from parsers.manager_status import ManagerStatus
@@ -167,11 +166,6 @@ def read(text: str) -> HaStatus:
     )
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
-
-
 def _full(text: str) -> FullState:
     document = Document(NAME, text)
     top = document.mapping(document.top, "the cluster state")
@@ -182,3 +176,6 @@ def _full(text: str) -> FullState:
         lrms=tuple((node, lrm_status.build(document, lrms[node])) for node in sorted(lrms)),
         quorate=document.flag(quorum, "quorate", "'quorum'"),
     )
+
+
+parse = jc_parser(read)

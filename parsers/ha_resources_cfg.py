@@ -14,10 +14,9 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._section_config import ConfigSection, Sections
-from parsers._shape import Info, as_rows
+from parsers._shape import Info, jc_parser
 
 NAME = "ha_resources_cfg"
 info = Info(
@@ -68,11 +67,6 @@ def read(text: str) -> tuple[HaResource, ...]:
     return tuple(_resource(sections, section) for section in sections.all)
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    return as_rows(read(data), raw)
-
-
 def _resource(sections: Sections, section: ConfigSection) -> HaResource:
     if not _VMID.fullmatch(section.id):
         raise sections.error_at(section, "expected a VMID")
@@ -88,3 +82,6 @@ def _resource(sections: Sections, section: ConfigSection) -> HaResource:
         comment=section.get("comment") or "",
         extra=section.extra(_KNOWN),
     )
+
+
+parse = jc_parser(read)

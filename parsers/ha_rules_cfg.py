@@ -9,10 +9,9 @@ Schema::
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._section_config import ConfigSection, Sections
-from parsers._shape import Info, as_rows
+from parsers._shape import Info, jc_parser
 from parsers._source import percent_decoded
 
 NAME = "ha_rules_cfg"
@@ -59,11 +58,6 @@ def read(text: str) -> tuple[HaRule, ...]:
     return tuple(_rule(sections, section) for section in sections.all)
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    return as_rows(read(data), raw)
-
-
 def _rule(sections: Sections, section: ConfigSection) -> HaRule:
     sections.required(section, "resources")
     if section.type == "node-affinity":
@@ -81,3 +75,6 @@ def _rule(sections: Sections, section: ConfigSection) -> HaRule:
         comment=percent_decoded(section.get("comment") or ""),
         extra=section.extra(_KNOWN),
     )
+
+
+parse = jc_parser(read)

@@ -15,10 +15,9 @@ from __future__ import annotations
 
 import json
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 
 NAME = "ha_status_json"
 info = Info("`pvesh get /cluster/ha/status/current` command parser", magic_commands=("pvesh get",))
@@ -132,11 +131,6 @@ def read(text: str) -> CurrentStatus:
     )
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
-
-
 def _only(document: Document, entries: dict[str, list[dict[str, Value]]], kind: str) -> dict[str, Value] | None:
     found = entries.pop(kind, [])
     if len(found) > 1:
@@ -183,3 +177,6 @@ def _service(document: Document, entry: dict[str, Value]) -> CurrentService:
         request_state=_optional(document, entry, "request_state", f"service {sid!r}"),
         extra=document.extra(entry, _SERVICE),
     )
+
+
+parse = jc_parser(read)

@@ -11,10 +11,9 @@ Schema::
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, as_rows
+from parsers._shape import Info, jc_parser
 
 NAME = "ip_addr"
 info = Info("`ip -json -details addr show` command parser", ("command",), ("ip -json -details addr show",))
@@ -81,11 +80,6 @@ def read(text: str) -> tuple[Interface, ...]:
     return tuple(_interface(document, value) for value in found)
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    return as_rows(read(data), raw)
-
-
 def _interface(document: Document, value: Value) -> Interface:
     interface = document.mapping(value, "an interface")
     name = document.text(interface, "ifname", "an interface")
@@ -125,3 +119,6 @@ def _address(document: Document, value: Value, what: str) -> Address:
         document.integer(address, "prefixlen", f"an address of {what}"),
         document.text(address, "scope", f"an address of {what}"),
     )
+
+
+parse = jc_parser(read)

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._json import Document
-from parsers._shape import Info, as_rows
+from parsers._shape import Info, jc_parser
 from parsers._source import Source
 from parsers.errors import ParseError
 
@@ -100,6 +100,4 @@ def _text(document: Document, value: Any) -> str:
     raise document.error("a field is neither a string nor a byte array")
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    return as_rows(read(data), raw)
+parse = jc_parser(read)

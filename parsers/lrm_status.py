@@ -12,10 +12,9 @@ Schema::
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 
 NAME = "lrm_status"
 info = Info("`/etc/pve/nodes/NODE/lrm_status` file parser", ("file",), ("cat /etc/pve/nodes/pve01/lrm_status",))
@@ -70,11 +69,6 @@ def read(text: str) -> LrmStatus:
     return build(document, document.top)
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
-
-
 def build(document: Document, value: Value) -> LrmStatus:
     """Return the record of *value*, which is the contents of an lrm_status within *document*.
 
@@ -102,3 +96,6 @@ def _result(document: Document, uid: str, value: Value) -> LrmResult:
         state=document.text(result, "state", what),
         exit_code=document.integer(result, "exit_code", what),
     )
+
+
+parse = jc_parser(read)

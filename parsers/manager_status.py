@@ -16,10 +16,9 @@ Schema::
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 
 NAME = "manager_status"
 info = Info("`/etc/pve/ha/manager_status` file parser", ("file",), ("cat /etc/pve/ha/manager_status",))
@@ -98,11 +97,6 @@ def read(text: str) -> ManagerStatus:
     return build(document, document.top)
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
-
-
 def build(document: Document, value: Value) -> ManagerStatus:
     """Return the record of *value*, which is the contents of manager_status within *document*.
 
@@ -159,3 +153,6 @@ def _service(document: Document, sid: str, value: Value) -> ServiceStatus:
         maintenance_node=optional("maintenance_node"),
         extra=document.extra(service, _SERVICE),
     )
+
+
+parse = jc_parser(read)

@@ -12,9 +12,8 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 from parsers._source import ConfigurationFile, Source
 
 NAME = "network_interfaces"
@@ -95,11 +94,6 @@ def read(text: str) -> InterfacesFile:
     return InterfacesFile(tuple(auto), tuple(sources), tuple(other), tuple(_stanza(*stanza) for stanza in stanzas))
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
-
-
 def _logical_lines(source: Source) -> list[str]:
     """Return the lines without comments and blank lines. A line that ends in a backslash continues on the next."""
     lines = (line.strip() for line in re.sub(r"\\\n", "", source.text).split("\n"))
@@ -109,3 +103,6 @@ def _logical_lines(source: Source) -> list[str]:
 def _stanza(words: list[str], options: list[tuple[str, str]]) -> Stanza:
     family, method = (*words[1:], None, None)[:2]
     return Stanza(words[0], family, method, tuple(options))
+
+
+parse = jc_parser(read)

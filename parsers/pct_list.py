@@ -12,9 +12,8 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
-from parsers._shape import Info, as_rows
+from parsers._shape import Info, jc_parser
 from parsers._source import Source
 
 NAME = "pct_list"
@@ -66,11 +65,6 @@ def read(text: str) -> tuple[PctGuest, ...]:
     return tuple(guests)
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    return as_rows(read(data), raw)
-
-
 def _guest(source: Source, columns: list[str], number: int, line: str) -> PctGuest:
     row = _ROW.fullmatch(line)
     if row is None or len(row["rest"].split()) != len(columns):
@@ -78,3 +72,6 @@ def _guest(source: Source, columns: list[str], number: int, line: str) -> PctGue
     vmid = source.integer(row["vmid"], "VMID", number)
     extra = tuple(zip(columns, row["rest"].split(), strict=True))
     return PctGuest(vmid, row["status"], row["lock"], row["name"], extra)
+
+
+parse = jc_parser(read)

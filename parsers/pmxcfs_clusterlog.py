@@ -14,10 +14,9 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 
 NAME = "pmxcfs_clusterlog"
 info = Info("`/etc/pve/.clusterlog` file parser", ("file",), ("cat /etc/pve/.clusterlog",))
@@ -76,11 +75,6 @@ def read(text: str) -> ClusterLog:
     return ClusterLog(tuple(_entry(document, entry) for entry in entries), document.extra(top, frozenset({"data"})))
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
-
-
 def _entry(document: Document, value: Value) -> ClusterLogEntry:
     what = "an entry"
     entry = document.mapping(value, what)
@@ -95,3 +89,6 @@ def _entry(document: Document, value: Value) -> ClusterLogEntry:
         message=document.text(entry, "msg", what),
         extra=document.extra(entry, _ENTRY),
     )
+
+
+parse = jc_parser(read)

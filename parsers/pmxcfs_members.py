@@ -15,10 +15,9 @@ Schema::
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 
 NAME = "pmxcfs_members"
 info = Info("`/etc/pve/.members` file parser", ("file",), ("cat /etc/pve/.members",))
@@ -110,11 +109,6 @@ def read(text: str) -> Members:
     )
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
-
-
 def _cluster(document: Document, value: Value) -> MembersCluster:
     cluster = document.mapping(value, "'cluster'")
     return MembersCluster(
@@ -134,3 +128,6 @@ def _node(document: Document, name: str, value: Value) -> MembersNode:
         ip=document.text(node, "ip", f"node {name!r}") if "ip" in node else None,
         extra=document.extra(node, _NODE),
     )
+
+
+parse = jc_parser(read)

@@ -11,10 +11,9 @@ Schema::
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._json import Document
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 
 NAME = "pmxcfs_version"
 info = Info("`/etc/pve/.version` file parser", ("file",), ("cat /etc/pve/.version",))
@@ -68,6 +67,4 @@ def read(text: str) -> PmxcfsVersion:
     )
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
+parse = jc_parser(read)

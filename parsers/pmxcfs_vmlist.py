@@ -9,10 +9,9 @@ Schema::
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 from parsers._source import Source
 
 NAME = "pmxcfs_vmlist"
@@ -73,11 +72,6 @@ def read(text: str) -> VmList:
     return VmList(document.integer(top, "version", "the document"), tuple(guests), document.extra(top, _TOP))
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
-
-
 def _guest(document: Document, vmid: int, value: Value) -> VmListEntry:
     what = f"guest {vmid}"
     guest = document.mapping(value, what)
@@ -85,3 +79,6 @@ def _guest(document: Document, vmid: int, value: Value) -> VmListEntry:
     if kind not in _TYPES:
         raise document.error(f"{what} is of unknown type {kind!r}")
     return VmListEntry(vmid, document.text(guest, "node", what), kind, document.integer(guest, "version", what))
+
+
+parse = jc_parser(read)

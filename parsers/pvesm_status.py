@@ -9,9 +9,8 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
-from parsers._shape import Info, as_rows
+from parsers._shape import Info, jc_parser
 from parsers._source import Source
 
 NAME = "pvesm_status"
@@ -58,14 +57,12 @@ def read(text: str) -> tuple[StorageStatus, ...]:
     return tuple(storages)
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    return as_rows(read(data), raw)
-
-
 def _storage(source: Source, number: int, line: str) -> StorageStatus:
     row = _ROW.fullmatch(line)
     if row is None:
         raise source.error("unrecognized line in the pvesm status output", number)
     available, total = (source.integer(row[key.lower()], key, number) for key in ("Available", "Total"))
     return StorageStatus(row["name"], row["type"], row["status"], available, total)
+
+
+parse = jc_parser(read)

@@ -12,9 +12,8 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
-from parsers._shape import Info, as_rows
+from parsers._shape import Info, jc_parser
 from parsers._source import Source
 
 NAME = "pvesr_list"
@@ -63,11 +62,6 @@ def read(text: str) -> tuple[ListedJob, ...]:
     return tuple(jobs)
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    return as_rows(read(data), raw)
-
-
 def _job(source: Source, number: int, line: str) -> ListedJob:
     row = _ROW.fullmatch(line)
     if row is None:
@@ -75,3 +69,6 @@ def _job(source: Source, number: int, line: str) -> ListedJob:
     rate = None if row["rate"] == "-" else source.fraction(row["rate"], "Rate", number)
     enabled = source.choice(row["enabled"], _ENABLED, "Enabled", number)
     return ListedJob(row["id"], row["target"], row["schedule"], rate, enabled)
+
+
+parse = jc_parser(read)

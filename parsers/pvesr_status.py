@@ -13,9 +13,8 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, replace
-from typing import Any
 
-from parsers._shape import Info, as_rows
+from parsers._shape import Info, jc_parser
 from parsers._source import Source
 
 NAME = "pvesr_status"
@@ -81,11 +80,6 @@ def read(text: str) -> tuple[JobStatus, ...]:
     return tuple(jobs)
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    return as_rows(read(data), raw)
-
-
 def _job(source: Source, number: int, line: str) -> JobStatus:
     row = _ROW.fullmatch(line)
     if row is None:
@@ -100,3 +94,6 @@ def _job(source: Source, number: int, line: str) -> JobStatus:
         fail_count=source.integer(row["failed"], "FailCount", number),
         state=row["state"],
     )
+
+
+parse = jc_parser(read)

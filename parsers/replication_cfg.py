@@ -11,10 +11,9 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._section_config import ConfigSection, Sections
-from parsers._shape import Info, as_rows
+from parsers._shape import Info, jc_parser
 from parsers._source import percent_decoded
 
 NAME = "replication_cfg"
@@ -67,11 +66,6 @@ def read(text: str) -> tuple[ReplicationJob, ...]:
     return tuple(_job(sections, section) for section in sections.all)
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    return as_rows(read(data), raw)
-
-
 def _job(sections: Sections, section: ConfigSection) -> ReplicationJob:
     match = _ID.fullmatch(section.id)
     if match is None:
@@ -90,3 +84,6 @@ def _job(sections: Sections, section: ConfigSection) -> ReplicationJob:
         remove_job=section.get("remove_job"),
         extra=section.extra(_KNOWN),
     )
+
+
+parse = jc_parser(read)

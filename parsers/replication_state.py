@@ -15,10 +15,9 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, as_rows
+from parsers._shape import Info, jc_parser
 
 NAME = "replication_state"
 info = Info("replication state file parser", ("file",), ("cat /var/lib/pve-manager/pve-replication-state.json",))
@@ -91,11 +90,6 @@ def read(text: str) -> tuple[ReplicationState, ...]:
     )
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    return as_rows(read(data), raw)
-
-
 def _state(document: Document, guest: str, target: str, value: Value) -> ReplicationState:
     what = f"the job of guest {guest!r} to {target!r}"
     node = _TARGET.fullmatch(target)
@@ -127,3 +121,6 @@ def _state(document: Document, guest: str, target: str, value: Value) -> Replica
         ptime=integer("ptime"),
         extra=document.extra(state, _KNOWN),
     )
+
+
+parse = jc_parser(read)

@@ -9,10 +9,9 @@ Schema::
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 from parsers._section_config import Sections
-from parsers._shape import Info, as_rows
+from parsers._shape import Info, jc_parser
 
 NAME = "storage_cfg"
 info = Info("`/etc/pve/storage.cfg` file parser", ("file",), ("cat /etc/pve/storage.cfg",))
@@ -75,6 +74,4 @@ def read(text: str) -> tuple[Storage, ...]:
     return tuple(storages)
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    return as_rows(read(data), raw)
+parse = jc_parser(read)

@@ -14,9 +14,8 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
-from parsers._shape import Info, as_rows
+from parsers._shape import Info, jc_parser
 from parsers._source import Source
 
 NAME = "task_index"
@@ -104,11 +103,6 @@ def read_upid(text: str) -> Upid:
     return _upid(match)
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    return as_rows(read(data), raw)
-
-
 def _task(source: Source, number: int, line: str) -> Task:
     match = _UPID.match(line)
     if match is None:
@@ -134,3 +128,6 @@ def _upid(match: re.Match[str]) -> Upid:
         id=match["id"],
         user=match["user"],
     )
+
+
+parse = jc_parser(read)

@@ -12,9 +12,8 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 from parsers._source import Source
 
 NAME = "task_log"
@@ -58,6 +57,4 @@ def read(text: str) -> TaskLog:
     return TaskLog(tuple(lines), False, None)
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
+parse = jc_parser(read)

@@ -12,9 +12,8 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
-from parsers._shape import Info, as_object
+from parsers._shape import Info, jc_parser
 from parsers._source import ConfigurationFile, Source, percent_decoded
 
 NAME = "user_cfg"
@@ -83,11 +82,6 @@ def read(text: str) -> UserCfg:
     return UserCfg(tuple(pools.values()), tuple(extra))
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
-    """Return the result of :func:`read` as a dictionary, in jc's format."""
-    return as_object(read(data), raw)
-
-
 def _pool(source: Source, number: int, rest: str) -> Pool:
     fields = [field.strip() for field in rest.split(":")]
     if len(fields) > 5 or (len(fields) == 5 and fields[4]):
@@ -101,3 +95,6 @@ def _pool(source: Source, number: int, rest: str) -> Pool:
         vmids=tuple(source.integer(word, "guest", number) for word in _WORDS.split(vmids) if word),
         storages=tuple(word for word in _WORDS.split(storages) if word),
     )
+
+
+parse = jc_parser(read)

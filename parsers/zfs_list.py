@@ -12,9 +12,8 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Any
 
-from parsers._shape import Info, as_rows
+from parsers._shape import Info, jc_parser
 from parsers._source import Source
 from parsers.errors import ParseError
 
@@ -102,6 +101,4 @@ def read(text: str, columns: tuple[str, ...] = DEFAULT) -> tuple[ZfsEntry, ...]:
     return tuple(entries)
 
 
-def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
-    """Return :func:`read` with the default columns as a list of dictionaries, in jc's format."""
-    return as_rows(read(data), raw)
+parse = jc_parser(read)
