@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from parsers._json import Document, Value
+from parsers._json import JsonObject, read_object
 from parsers._shape import Info, jc_parser
 
 NAME = "ceph_osd_dump"
@@ -60,35 +60,27 @@ def read(text: str) -> OsdDump:
     Raises:
         ParseError: not JSON, a required key is missing, or an OSD occurs twice.
     """
-    document = Document(NAME, text)
-    top = document.mapping(document.top, "the document")
-    listed = document.sequence(document.required(top, "osds", "the document"), "'osds'")
-    osds = sorted((_osd(document, osd) for osd in listed), key=lambda osd: osd.id)
+    top = read_object(NAME, text)
+    osds = sorted(map(_osd, top.objects("osds", "an OSD")), key=lambda osd: osd.id)
     if len({osd.id for osd in osds}) != len(osds):
-        raise document.error("duplicate OSD")
+        raise top.document.error("duplicate OSD")
     return OsdDump(
-        epoch=document.integer(top, "epoch", "the document"),
-        fsid=document.text(top, "fsid", "the document"),
-        flags=tuple(sorted(flag for flag in document.text(top, "flags", "the document").split(",") if flag)),
+        epoch=top.integer("epoch"),
+        fsid=top.text("fsid"),
+        flags=tuple(sorted(flag for flag in top.text("flags").split(",") if flag)),
         osds=tuple(osds),
-        pools=tuple(_pool(document, pool) for pool in document.sequence(top.get("pools", []), "'pools'")),
+        pools=tuple(map(_pool, top.objects("pools", "a pool", optional=True))),
     )
 
 
-def _pool(document: Document, value: Value) -> Pool:
-    pool = document.mapping(value, "a pool")
-    return Pool(
-        name=document.text(pool, "pool_name", "a pool"),
-        size=document.integer(pool, "size", "a pool"),
-        min_size=document.integer(pool, "min_size", "a pool"),
-    )
+def _pool(pool: JsonObject) -> Pool:
+    return Pool(name=pool.text("pool_name"), size=pool.integer("size"), min_size=pool.integer("min_size"))
 
 
-def _osd(document: Document, value: Value) -> Osd:
-    osd = document.mapping(value, "an OSD")
-    number = document.integer(osd, "osd", "an OSD")
-    what = f"osd.{number}"
-    return Osd(number, document.flag(osd, "up", what), document.flag(osd, "in", what))
+def _osd(entry: JsonObject) -> Osd:
+    number = entry.integer("osd")
+    osd = entry.called(f"osd.{number}")
+    return Osd(number, osd.flag("up"), osd.flag("in"))
 
 
 parse = jc_parser(read)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from parsers._json import Document
+from parsers._json import read_object
 from parsers._shape import Info, jc_parser
 
 NAME = "ceph_osd_ok_to_stop"
@@ -39,17 +39,16 @@ def read(text: str) -> OkToStop:
     Raises:
         ParseError: not JSON, or a required key is missing.
     """
-    document = Document(NAME, text)
-    top = document.mapping(document.top, "the document")
-    osds = document.sequence(document.required(top, "osds", "the document"), "'osds'")
+    top = read_object(NAME, text)
+    osds = top.sequence("osds")
     if not all(type(osd) is int for osd in osds):
-        raise document.error("'osds' must contain only numbers")
+        raise top.document.error("'osds' must contain only numbers")
     return OkToStop(
-        ok_to_stop=document.flag(top, "ok_to_stop", "the document"),
+        ok_to_stop=top.flag("ok_to_stop"),
         osds=tuple(osds),
-        num_ok_pgs=document.integer(top, "num_ok_pgs", "the document"),
-        num_not_ok_pgs=document.integer(top, "num_not_ok_pgs", "the document"),
-        unknown_pgs=len(document.sequence(top.get("unknown_pgs", []), "'unknown_pgs'")),
+        num_ok_pgs=top.integer("num_ok_pgs"),
+        num_not_ok_pgs=top.integer("num_not_ok_pgs"),
+        unknown_pgs=len(top.sequence("unknown_pgs", optional=True)),
     )
 
 

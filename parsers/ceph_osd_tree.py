@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from parsers._json import Document, Value
+from parsers._json import JsonObject, read_object
 from parsers._shape import Info, jc_parser
 
 NAME = "ceph_osd_tree"
@@ -30,19 +30,16 @@ def read(text: str) -> tuple[CrushHost, ...]:
     Raises:
         ParseError: not JSON, or a required key is missing.
     """
-    document = Document(NAME, text)
-    top = document.mapping(document.top, "the document")
-    listed = document.sequence(document.required(top, "nodes", "the document"), "'nodes'")
-    buckets = (document.mapping(bucket, "a bucket") for bucket in listed)
-    return tuple(_host(document, bucket) for bucket in buckets if document.text(bucket, "type", "a bucket") == "host")
+    buckets = read_object(NAME, text).objects("nodes", "a bucket")
+    return tuple(_host(bucket.called("a host")) for bucket in buckets if bucket.text("type") == "host")
 
 
-def _host(document: Document, bucket: dict[str, Value]) -> CrushHost:
-    children = document.sequence(document.required(bucket, "children", "a host"), "'children'")
+def _host(bucket: JsonObject) -> CrushHost:
+    children = bucket.sequence("children")
     if not all(type(child) is int and abs(child) < 1 << 63 for child in children):
-        raise document.error("'children' must contain only numbers")
+        raise bucket.document.error("'children' must contain only numbers")
     # Buckets have negative IDs.
-    return CrushHost(document.text(bucket, "name", "a host"), tuple(sorted(child for child in children if child >= 0)))
+    return CrushHost(bucket.text("name"), tuple(sorted(child for child in children if child >= 0)))
 
 
 parse = jc_parser(read)

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from parsers._json import Document, Value
+from parsers._json import JsonObject, read_object
 from parsers._shape import Info, jc_parser
 
 NAME = "ceph_status"
@@ -69,56 +69,47 @@ def read(text: str) -> CephStatus:
     Raises:
         ParseError: not JSON, or a required key is missing.
     """
-    document = Document(NAME, text)
-    top = document.mapping(document.top, "the document")
-
-    def part(key: str) -> dict[str, Value]:
-        return document.mapping(document.required(top, key, "the document"), f"{key!r}")
-
-    health, osdmap, pgmap = part("health"), part("osdmap"), part("pgmap")
-    names = document.sequence(document.required(top, "quorum_names", "the document"), "'quorum_names'")
+    top = read_object(NAME, text)
+    health, osdmap, pgmap = map(top.mapping, ("health", "osdmap", "pgmap"))
+    names = top.sequence("quorum_names")
     if not all(isinstance(name, str) for name in names):
-        raise document.error("'quorum_names' must contain only names")
-    states = document.sequence(document.required(pgmap, "pgs_by_state", "'pgmap'"), "'pgs_by_state'")
-    checks = document.mapping(health.get("checks", {}), "'checks'")
+        raise top.document.error("'quorum_names' must contain only names")
+    states = pgmap.objects("pgs_by_state", "a state of 'pgs_by_state'")
+    checks = health.mapping("checks", optional=True)
     return CephStatus(
-        fsid=document.text(top, "fsid", "the document"),
-        health=document.text(health, "status", "'health'"),
-        checks=tuple(sorted(checks)),
+        fsid=top.text("fsid"),
+        health=health.text("status"),
+        checks=tuple(sorted(checks.values)),
         quorum_names=tuple(names),
-        monitors=_monitors(document, part("monmap")),
-        osds=document.integer(osdmap, "num_osds", "'osdmap'"),
-        osds_up=document.integer(osdmap, "num_up_osds", "'osdmap'"),
-        osds_in=document.integer(osdmap, "num_in_osds", "'osdmap'"),
-        pgs=document.integer(pgmap, "num_pgs", "'pgmap'"),
-        pg_states=tuple(_state(document, state) for state in states),
-        extra=document.extra(top, _KNOWN),
-        check_details=tuple(_check(document, name, checks[name]) for name in sorted(checks)),
-        has_manager=document.flag(part("mgrmap"), "available", "'mgrmap'") if "mgrmap" in top else None,
+        monitors=_monitors(top.mapping("monmap")),
+        osds=osdmap.integer("num_osds"),
+        osds_up=osdmap.integer("num_up_osds"),
+        osds_in=osdmap.integer("num_in_osds"),
+        pgs=pgmap.integer("num_pgs"),
+        pg_states=tuple(_state(state.called("a state")) for state in states),
+        extra=top.extra(_KNOWN),
+        check_details=tuple(_check(name, checks.mapping(name, "a health check")) for name in sorted(checks.values)),
+        has_manager=top.mapping("mgrmap").flag("available") if "mgrmap" in top else None,
     )
 
 
-def _monitors(document: Document, monmap: dict[str, Value]) -> int:
+def _monitors(monmap: JsonObject) -> int:
     """Return the number of monitors. Versions before Ceph 15 list the monitors instead of counting them."""
-    if "mons" in monmap:
-        return len(document.sequence(monmap["mons"], "'mons'"))
-    return document.integer(monmap, "num_mons", "'monmap'")
+    return len(monmap.sequence("mons")) if "mons" in monmap else monmap.integer("num_mons")
 
 
-def _check(document: Document, name: str, value: Value) -> CheckDetail:
-    check = document.mapping(value, "a health check")
-    summary = document.mapping(document.required(check, "summary", "a health check"), "'summary'")
+def _check(name: str, check: JsonObject) -> CheckDetail:
+    summary = check.mapping("summary")
     return CheckDetail(
         name=name,
-        severity=document.text(check, "severity", "a health check"),
-        summary=document.text(summary, "message", "'summary'"),
-        is_muted="muted" in check and document.flag(check, "muted", "a health check"),
+        severity=check.text("severity"),
+        summary=summary.text("message"),
+        is_muted="muted" in check and check.flag("muted"),
     )
 
 
-def _state(document: Document, value: Value) -> tuple[str, int]:
-    state = document.mapping(value, "a state of 'pgs_by_state'")
-    return document.text(state, "state_name", "a state"), document.integer(state, "count", "a state")
+def _state(state: JsonObject) -> tuple[str, int]:
+    return state.text("state_name"), state.integer("count")
 
 
 parse = jc_parser(read)

@@ -21,7 +21,7 @@ import re
 from dataclasses import dataclass
 
 from parsers import lrm_status, manager_status
-from parsers._json import Document
+from parsers._json import read_object
 from parsers._shape import Info, jc_parser
 from parsers._source import Source
 from parsers.lrm_status import LrmStatus
@@ -167,14 +167,12 @@ def read(text: str) -> HaStatus:
 
 
 def _full(text: str) -> FullState:
-    document = Document(NAME, text)
-    top = document.mapping(document.top, "the cluster state")
-    lrms = document.mapping(document.required(top, "lrm_status", "the cluster state"), "'lrm_status'")
-    quorum = document.mapping(document.required(top, "quorum", "the cluster state"), "'quorum'")
+    top = read_object(NAME, text, "the cluster state")
+    lrms, quorum = top.mapping("lrm_status"), top.mapping("quorum")
     return FullState(
-        manager=manager_status.build(document, document.required(top, "manager_status", "the cluster state")),
-        lrms=tuple((node, lrm_status.build(document, lrms[node])) for node in sorted(lrms)),
-        quorate=document.flag(quorum, "quorate", "'quorum'"),
+        manager=manager_status.build(top.mapping("manager_status", manager_status.NAME)),
+        lrms=tuple((node, lrm_status.build(lrms.mapping(node, lrm_status.NAME))) for node in sorted(lrms.values)),
+        quorate=quorum.flag("quorate"),
     )
 
 

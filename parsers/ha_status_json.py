@@ -16,7 +16,7 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass
 
-from parsers._json import Document, Value
+from parsers._json import Document, JsonObject
 from parsers._shape import Info, jc_parser
 
 NAME = "ha_status_json"
@@ -104,78 +104,70 @@ def read(text: str) -> CurrentStatus:
         ParseError: not JSON, the quorum entry is missing, an entry occurs twice, or a required key is missing.
     """
     document = Document(NAME, text)
-    entries: dict[str, list[dict[str, Value]]] = {}
+    entries: dict[str, list[JsonObject]] = {}
     seen: set[str] = set()
     for value in document.sequence(document.top, "the document"):
         entry = document.mapping(value, "an entry")
-        identity = document.text(entry, "id", "an entry")
+        identity = entry.text("id")
         if identity in seen:
             raise document.error(f"duplicate entry {identity!r}")
         seen.add(identity)
-        entries.setdefault(document.text(entry, "type", f"entry {identity!r}"), []).append(entry)
-    quorum = _only(document, entries, "quorum")
+        kind = entry.called(f"entry {identity!r}").text("type")
+        entries.setdefault(kind, []).append(entry.called(repr(kind)))
+    quorum = _only(entries, "quorum")
     if quorum is None:
         raise document.error("the quorum entry is missing")
-    master = _only(document, entries, "master")
-    fencing = _only(document, entries, "fencing")
+    master = _only(entries, "master")
+    fencing = _only(entries, "fencing")
     return CurrentStatus(
-        quorate=document.flag(quorum, "quorate", "'quorum'"),
-        node=document.text(quorum, "node", "'quorum'"),
-        master=_master(document, master) if master else None,
-        fencing=_fencing(document, fencing) if fencing else None,
-        lrms=tuple(sorted((_lrm(document, entry) for entry in entries.pop("lrm", [])), key=lambda lrm: lrm.node)),
-        services=tuple(
-            sorted((_service(document, entry) for entry in entries.pop("service", [])), key=lambda item: item.sid)
-        ),
-        other=tuple(json.dumps(entry, ensure_ascii=False) for group in entries.values() for entry in group),
+        quorate=quorum.flag("quorate"),
+        node=quorum.text("node"),
+        master=_master(master) if master else None,
+        fencing=_fencing(fencing) if fencing else None,
+        lrms=tuple(sorted(map(_lrm, entries.pop("lrm", [])), key=lambda lrm: lrm.node)),
+        services=tuple(sorted(map(_service, entries.pop("service", [])), key=lambda item: item.sid)),
+        other=tuple(json.dumps(entry.values, ensure_ascii=False) for group in entries.values() for entry in group),
     )
 
 
-def _only(document: Document, entries: dict[str, list[dict[str, Value]]], kind: str) -> dict[str, Value] | None:
+def _only(entries: dict[str, list[JsonObject]], kind: str) -> JsonObject | None:
     found = entries.pop(kind, [])
     if len(found) > 1:
-        raise document.error(f"more than one entry of type {kind!r}")
+        raise found[0].document.error(f"more than one entry of type {kind!r}")
     return found[0] if found else None
 
 
-def _optional(document: Document, entry: dict[str, Value], key: str, what: str) -> str | None:
-    return document.text(entry, key, what) if entry.get(key) is not None else None
+def _master(entry: JsonObject) -> CurrentMaster:
+    return CurrentMaster(node=entry.text("node"), timestamp=entry.integer("timestamp"), status=entry.text("status"))
 
 
-def _master(document: Document, entry: dict[str, Value]) -> CurrentMaster:
-    return CurrentMaster(
-        node=document.text(entry, "node", "'master'"),
-        timestamp=document.integer(entry, "timestamp", "'master'"),
-        status=document.text(entry, "status", "'master'"),
-    )
-
-
-def _fencing(document: Document, entry: dict[str, Value]) -> CurrentFencing:
+def _fencing(entry: JsonObject) -> CurrentFencing:
     return CurrentFencing(
-        node=_optional(document, entry, "node", "'fencing'"),
-        state=document.text(entry, "armed-state", "'fencing'"),
-        mode=_optional(document, entry, "resource_mode", "'fencing'"),
-        status=document.text(entry, "status", "'fencing'"),
+        node=entry.optional_text("node"),
+        state=entry.text("armed-state"),
+        mode=entry.optional_text("resource_mode"),
+        status=entry.text("status"),
     )
 
 
-def _lrm(document: Document, entry: dict[str, Value]) -> CurrentLrm:
+def _lrm(entry: JsonObject) -> CurrentLrm:
     return CurrentLrm(
-        node=document.text(entry, "node", "'lrm'"),
-        timestamp=document.integer(entry, "timestamp", "'lrm'") if entry.get("timestamp") is not None else None,
-        status=document.text(entry, "status", "'lrm'"),
+        node=entry.text("node"),
+        timestamp=entry.integer("timestamp") if entry.is_set("timestamp") else None,
+        status=entry.text("status"),
     )
 
 
-def _service(document: Document, entry: dict[str, Value]) -> CurrentService:
-    sid = document.text(entry, "sid", "'service'")
+def _service(entry: JsonObject) -> CurrentService:
+    sid = entry.text("sid")
+    service = entry.called(f"service {sid!r}")
     return CurrentService(
         sid=sid,
-        node=document.text(entry, "node", f"service {sid!r}"),
-        state=document.text(entry, "state", f"service {sid!r}"),
-        crm_state=_optional(document, entry, "crm_state", f"service {sid!r}"),
-        request_state=_optional(document, entry, "request_state", f"service {sid!r}"),
-        extra=document.extra(entry, _SERVICE),
+        node=service.text("node"),
+        state=service.text("state"),
+        crm_state=service.optional_text("crm_state"),
+        request_state=service.optional_text("request_state"),
+        extra=service.extra(_SERVICE),
     )
 
 

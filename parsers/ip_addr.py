@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from parsers._json import Document, Value
+from parsers._json import Document, JsonObject
 from parsers._shape import Info, jc_parser
 
 NAME = "ip_addr"
@@ -77,48 +77,39 @@ def read(text: str) -> tuple[Interface, ...]:
     found = document.sequence(document.top, "the document")
     if not found:
         raise document.error("no network interface is listed")
-    return tuple(_interface(document, value) for value in found)
+    return tuple(_interface(document.mapping(value, "an interface")) for value in found)
 
 
-def _interface(document: Document, value: Value) -> Interface:
-    interface = document.mapping(value, "an interface")
-    name = document.text(interface, "ifname", "an interface")
+def _interface(entry: JsonObject) -> Interface:
+    name = entry.text("ifname")
     what = f"interface {name}"
-    link = document.mapping(interface.get("linkinfo", {}), f"'linkinfo' of {what}")
-    port = document.mapping(link.get("info_slave_data", {}), f"'info_slave_data' of {what}")
-    addresses = document.sequence(document.required(interface, "addr_info", what), f"'addr_info' of {what}")
+    interface = entry.called(what)
+    link = interface.mapping("linkinfo", f"'linkinfo' of {what}", optional=True)
+    port = link.mapping("info_slave_data", f"'info_slave_data' of {what}", optional=True)
+    addresses = interface.sequence("addr_info", f"'addr_info' of {what}")
     return Interface(
         name=name,
-        kind=document.text(link, "info_kind", what) if "info_kind" in link else None,
-        mtu=document.integer(interface, "mtu", what),
-        state=document.text(interface, "operstate", what),
-        addresses=tuple(_address(document, address, what) for address in addresses),
-        flags=_texts(document, interface, "flags", what),
-        altnames=_texts(document, interface, "altnames", what),
-        mac=_optional(document, interface, "address", what) if interface.get("link_type") == "ether" else None,
-        master=_optional(document, interface, "master", what),
-        parent=_optional(document, interface, "link", what),
-        permanent_mac=_optional(document, interface, "permaddr", what),
-        mii_status=str(port["mii_status"]) if "mii_status" in port else None,
+        kind=link.called(what).text("info_kind") if "info_kind" in link else None,
+        mtu=interface.integer("mtu"),
+        state=interface.text("operstate"),
+        addresses=tuple(_address(entry.document.mapping(value, f"an address of {what}")) for value in addresses),
+        flags=_texts(interface, "flags"),
+        altnames=_texts(interface, "altnames"),
+        mac=interface.optional_text("address") if interface.values.get("link_type") == "ether" else None,
+        master=interface.optional_text("master"),
+        parent=interface.optional_text("link"),
+        permanent_mac=interface.optional_text("permaddr"),
+        mii_status=str(port.values["mii_status"]) if "mii_status" in port else None,
     )
 
 
-def _optional(document: Document, interface: dict[str, Value], key: str, what: str) -> str | None:
-    return None if interface.get(key) is None else document.text(interface, key, what)
+def _texts(interface: JsonObject, key: str) -> tuple[str, ...]:
+    values = interface.sequence(key, f"{key!r} of {interface.what}", optional=True)
+    return tuple(interface.document.mapping({key: value}, interface.what).text(key) for value in values)
 
 
-def _texts(document: Document, interface: dict[str, Value], key: str, what: str) -> tuple[str, ...]:
-    values = document.sequence(interface.get(key, []), f"{key!r} of {what}")
-    return tuple(document.text({key: value}, key, what) for value in values)
-
-
-def _address(document: Document, value: Value, what: str) -> Address:
-    address = document.mapping(value, f"an address of {what}")
-    return Address(
-        document.text(address, "local", f"an address of {what}"),
-        document.integer(address, "prefixlen", f"an address of {what}"),
-        document.text(address, "scope", f"an address of {what}"),
-    )
+def _address(address: JsonObject) -> Address:
+    return Address(address.text("local"), address.integer("prefixlen"), address.text("scope"))
 
 
 parse = jc_parser(read)

@@ -12,9 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from typing import Any
 
-from parsers._json import Document
+from parsers._json import Document, JsonObject, Value, read_object
 from parsers._shape import Info, jc_parser
 from parsers._source import Source
 from parsers.errors import ParseError
@@ -67,26 +66,26 @@ def read_lines(lines: Iterable[str]) -> Iterator[JournalEntry]:
         if not line.startswith("{"):
             raise ParseError(NAME, "expected a JSON object", line, number)
         try:
-            entry = _read(Document(NAME, line))
+            entry = _read(read_object(NAME, line, "an entry"))
         except ParseError as error:
             raise ParseError(NAME, error.reason, line, number) from None
         yield entry
 
 
-def _read(document: Document) -> JournalEntry:
-    top = document.mapping(document.top, "an entry")
+def _read(top: JsonObject) -> JournalEntry:
+    document, fields = top.document, top.values
     return JournalEntry(
-        realtime=document.integer(top, "__REALTIME_TIMESTAMP", "an entry"),
-        host=_text(document, top.get("_HOSTNAME", "")),
-        unit=_text(document, top.get("_SYSTEMD_UNIT", "")),
-        identifier=_text(document, top.get("SYSLOG_IDENTIFIER", "")),
-        pid=_text(document, top.get("_PID", top.get("SYSLOG_PID", ""))),
-        priority=document.integer(top, "PRIORITY", "an entry") if "PRIORITY" in top else None,
-        message=_text(document, document.required(top, "MESSAGE", "an entry")),
+        realtime=top.integer("__REALTIME_TIMESTAMP"),
+        host=_text(document, fields.get("_HOSTNAME", "")),
+        unit=_text(document, fields.get("_SYSTEMD_UNIT", "")),
+        identifier=_text(document, fields.get("SYSLOG_IDENTIFIER", "")),
+        pid=_text(document, fields.get("_PID", fields.get("SYSLOG_PID", ""))),
+        priority=top.integer("PRIORITY") if "PRIORITY" in top else None,
+        message=_text(document, top.required("MESSAGE")),
     )
 
 
-def _text(document: Document, value: Any) -> str:
+def _text(document: Document, value: Value) -> str:
     """Convert a field to text. The value is a string, a byte array, a list of strings, or null if it was too long."""
     if value is None:
         return TOO_LONG

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from parsers._json import Document, Value
+from parsers._json import JsonObject, read_object
 from parsers._shape import Info, jc_parser
 
 NAME = "lrm_status"
@@ -65,37 +65,27 @@ def read(text: str) -> LrmStatus:
     Raises:
         ParseError: not JSON, or a required key is missing.
     """
-    document = Document(NAME, text)
-    return build(document, document.top)
+    return build(read_object(NAME, text, NAME))
 
 
-def build(document: Document, value: Value) -> LrmStatus:
-    """Return the record of *value*, which is the contents of an lrm_status within *document*.
+def build(top: JsonObject) -> LrmStatus:
+    """Return the record of *top*, which is the contents of an lrm_status.
 
     Raises:
         ParseError: a required key is missing or malformed.
     """
-    what = "lrm_status"
-    top = document.mapping(value, what)
-    results = document.mapping(document.required(top, "results", what), "'results'")
+    results = top.mapping("results")
     return LrmStatus(
-        state=document.text(top, "state", what),
-        mode=document.text(top, "mode", what),
-        timestamp=document.integer(top, "timestamp", what),
-        results=tuple(_result(document, uid, results[uid]) for uid in sorted(results)),
-        extra=document.extra(top, _TOP),
+        state=top.text("state"),
+        mode=top.text("mode"),
+        timestamp=top.integer("timestamp"),
+        results=tuple(_result(uid, results.mapping(uid, f"result {uid!r}")) for uid in sorted(results.values)),
+        extra=top.extra(_TOP),
     )
 
 
-def _result(document: Document, uid: str, value: Value) -> LrmResult:
-    what = f"result {uid!r}"
-    result = document.mapping(value, what)
-    return LrmResult(
-        uid=uid,
-        sid=document.text(result, "sid", what),
-        state=document.text(result, "state", what),
-        exit_code=document.integer(result, "exit_code", what),
-    )
+def _result(uid: str, result: JsonObject) -> LrmResult:
+    return LrmResult(uid, sid=result.text("sid"), state=result.text("state"), exit_code=result.integer("exit_code"))
 
 
 parse = jc_parser(read)

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from parsers._json import Document, Value
+from parsers._json import JsonObject, read_object
 from parsers._shape import Info, jc_parser
 
 NAME = "manager_status"
@@ -93,65 +93,55 @@ def read(text: str) -> ManagerStatus:
     """
     if text == "":
         return ManagerStatus(None, None, (), (), (), None)
-    document = Document(NAME, text)
-    return build(document, document.top)
+    return build(read_object(NAME, text, NAME))
 
 
-def build(document: Document, value: Value) -> ManagerStatus:
-    """Return the record of *value*, which is the contents of manager_status within *document*.
+def build(top: JsonObject) -> ManagerStatus:
+    """Return the record of *top*, which is the contents of manager_status.
 
     Raises:
         ParseError: a required key is missing or malformed.
     """
-    what = "manager_status"
-    top = document.mapping(value, what)
-    if top:
-        document.required(top, "node_status", what)
-        document.required(top, "service_status", what)
-    nodes = document.mapping(top.get("node_status", {}), "'node_status'")
-    requests = document.mapping(top.get("node_request", {}), "'node_request'")
-    services = document.mapping(top.get("service_status", {}), "'service_status'")
+    if top.values:
+        top.required("node_status")
+        top.required("service_status")
+    nodes = top.mapping("node_status", optional=True)
+    requests = top.mapping("node_request", optional=True)
+    services = top.mapping("service_status", optional=True)
     return ManagerStatus(
-        master_node=document.text(top, "master_node", what) if "master_node" in top else None,
-        timestamp=document.integer(top, "timestamp", what) if "timestamp" in top else None,
-        node_status=tuple((node, document.text(nodes, node, "'node_status'")) for node in sorted(nodes)),
-        maintenance_requested=tuple(node for node in sorted(requests) if _maintenance(document, node, requests[node])),
-        services=tuple(_service(document, sid, services[sid]) for sid in sorted(services)),
-        disarm=_disarm(document, top["disarm"]) if "disarm" in top else None,
-        extra=document.extra(top, _TOP),
+        master_node=top.text("master_node") if "master_node" in top else None,
+        timestamp=top.integer("timestamp") if "timestamp" in top else None,
+        node_status=tuple((node, nodes.text(node)) for node in sorted(nodes.values)),
+        maintenance_requested=tuple(node for node in sorted(requests.values) if _is_requested(requests, node)),
+        services=tuple(_service(sid, services.mapping(sid, f"service {sid!r}")) for sid in sorted(services.values)),
+        disarm=_disarm(top.mapping("disarm")) if "disarm" in top else None,
+        extra=top.extra(_TOP),
     )
 
 
-def _maintenance(document: Document, node: str, value: Value) -> bool:
-    request = document.mapping(value, f"request for {node!r}")
-    return "maintenance" in request and document.flag(request, "maintenance", f"request for {node!r}")
+def _is_requested(requests: JsonObject, node: str) -> bool:
+    request = requests.mapping(node, f"request for {node!r}")
+    return "maintenance" in request and request.flag("maintenance")
 
 
-def _disarm(document: Document, value: Value) -> Disarm:
-    disarm = document.mapping(value, "'disarm'")
-    return Disarm(document.text(disarm, "mode", "'disarm'"), document.text(disarm, "state", "'disarm'"))
+def _disarm(disarm: JsonObject) -> Disarm:
+    return Disarm(disarm.text("mode"), disarm.text("state"))
 
 
-def _service(document: Document, sid: str, value: Value) -> ServiceStatus:
-    what = f"service {sid!r}"
-    service = document.mapping(value, what)
-
-    def optional(key: str) -> str | None:
-        return document.text(service, key, what) if service.get(key) is not None else None
-
-    failed = document.sequence(service.get("failed_nodes") or [], "'failed_nodes'")
+def _service(sid: str, service: JsonObject) -> ServiceStatus:
+    failed = service.sequence("failed_nodes") if service.values.get("failed_nodes") else []
     if not all(isinstance(node, str) for node in failed):
-        raise document.error(f"'failed_nodes' of {what} must contain only names")
+        raise service.document.error(f"'failed_nodes' of {service.what} must contain only names")
     return ServiceStatus(
         sid=sid,
-        state=document.text(service, "state", what),
-        node=document.text(service, "node", what),
-        uid=optional("uid"),
-        target=optional("target"),
-        running=document.flag(service, "running", what) if service.get("running") is not None else False,
+        state=service.text("state"),
+        node=service.text("node"),
+        uid=service.optional_text("uid"),
+        target=service.optional_text("target"),
+        running=service.is_set("running") and service.flag("running"),
         failed_nodes=tuple(failed),
-        maintenance_node=optional("maintenance_node"),
-        extra=document.extra(service, _SERVICE),
+        maintenance_node=service.optional_text("maintenance_node"),
+        extra=service.extra(_SERVICE),
     )
 
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from parsers._json import Document, Value
+from parsers._json import JsonObject, read_object
 from parsers._shape import Info, jc_parser
 
 NAME = "pmxcfs_clusterlog"
@@ -69,25 +69,21 @@ def read(text: str) -> ClusterLog:
     """
     text = _LAST_QUOTE.sub(r"\\\\" + '"', text)
     text = _LONE_BACKSLASH.sub(lambda match: match[0] if match[0] == r"\\" else r"\\", text)
-    document = Document(NAME, text)
-    top = document.mapping(document.top, "the document")
-    entries = document.sequence(document.required(top, "data", "the document"), "'data'")
-    return ClusterLog(tuple(_entry(document, entry) for entry in entries), document.extra(top, frozenset({"data"})))
+    top = read_object(NAME, text)
+    return ClusterLog(tuple(map(_entry, top.objects("data", "an entry"))), top.extra(frozenset({"data"})))
 
 
-def _entry(document: Document, value: Value) -> ClusterLogEntry:
-    what = "an entry"
-    entry = document.mapping(value, what)
+def _entry(entry: JsonObject) -> ClusterLogEntry:
     return ClusterLogEntry(
-        uid=document.integer(entry, "uid", what),
-        time=document.integer(entry, "time", what),
-        priority=document.integer(entry, "pri", what),
-        tag=document.text(entry, "tag", what),
-        pid=document.integer(entry, "pid", what),
-        node=document.text(entry, "node", what),
-        user=document.text(entry, "user", what),
-        message=document.text(entry, "msg", what),
-        extra=document.extra(entry, _ENTRY),
+        uid=entry.integer("uid"),
+        time=entry.integer("time"),
+        priority=entry.integer("pri"),
+        tag=entry.text("tag"),
+        pid=entry.integer("pid"),
+        node=entry.text("node"),
+        user=entry.text("user"),
+        message=entry.text("msg"),
+        extra=entry.extra(_ENTRY),
     )
 
 

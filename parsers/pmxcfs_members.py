@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from parsers._json import Document, Value
+from parsers._json import JsonObject, read_object
 from parsers._shape import Info, jc_parser
 
 NAME = "pmxcfs_members"
@@ -87,46 +87,43 @@ def read(text: str) -> Members:
     Raises:
         ParseError: not JSON, a required key is missing, or the node list does not match the node count.
     """
-    document = Document(NAME, text)
-    top = document.mapping(document.top, "the document")
-    if "cluster" not in top and not top.keys() <= _TOP:
-        raise document.error("'cluster' is missing, and unknown keys are present")
-    listed = document.mapping(top.get("nodelist", {}), "'nodelist'")
-    nodes = tuple(_node(document, name, value) for name, value in listed.items())
-    cluster = _cluster(document, top["cluster"]) if "cluster" in top else None
+    top = read_object(NAME, text)
+    if "cluster" not in top and not top.values.keys() <= _TOP:
+        raise top.document.error("'cluster' is missing, and unknown keys are present")
+    listed = top.mapping("nodelist", optional=True)
+    nodes = tuple(_node(name, listed.mapping(name, f"node {name!r}")) for name in listed.values)
+    cluster = _cluster(top.mapping("cluster")) if "cluster" in top else None
     if cluster is None and nodes:
-        raise document.error("there is a 'nodelist', but no 'cluster'")
+        raise top.document.error("there is a 'nodelist', but no 'cluster'")
     if cluster is not None and cluster.node_count != len(nodes):
-        raise document.error(f"the node count is {cluster.node_count}, but the node list has {len(nodes)}")
+        raise top.document.error(f"the node count is {cluster.node_count}, but the node list has {len(nodes)}")
     if len({node.nodeid for node in nodes}) != len(nodes):
-        raise document.error("duplicate node ID")
+        raise top.document.error("duplicate node ID")
     return Members(
-        nodename=document.text(top, "nodename", "the document"),
-        version=document.integer(top, "version", "the document"),
+        nodename=top.text("nodename"),
+        version=top.integer("version"),
         cluster=cluster,
         nodes=nodes,
-        extra=document.extra(top, _TOP),
+        extra=top.extra(_TOP),
     )
 
 
-def _cluster(document: Document, value: Value) -> MembersCluster:
-    cluster = document.mapping(value, "'cluster'")
+def _cluster(cluster: JsonObject) -> MembersCluster:
     return MembersCluster(
-        name=document.text(cluster, "name", "'cluster'"),
-        config_version=document.integer(cluster, "version", "'cluster'"),
-        node_count=document.integer(cluster, "nodes", "'cluster'"),
-        quorate=document.flag(cluster, "quorate", "'cluster'"),
+        name=cluster.text("name"),
+        config_version=cluster.integer("version"),
+        node_count=cluster.integer("nodes"),
+        quorate=cluster.flag("quorate"),
     )
 
 
-def _node(document: Document, name: str, value: Value) -> MembersNode:
-    node = document.mapping(value, f"node {name!r}")
+def _node(name: str, node: JsonObject) -> MembersNode:
     return MembersNode(
         name=name,
-        nodeid=document.integer(node, "id", f"node {name!r}"),
-        online=document.flag(node, "online", f"node {name!r}"),
-        ip=document.text(node, "ip", f"node {name!r}") if "ip" in node else None,
-        extra=document.extra(node, _NODE),
+        nodeid=node.integer("id"),
+        online=node.flag("online"),
+        ip=node.text("ip") if "ip" in node else None,
+        extra=node.extra(_NODE),
     )
 
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from parsers._json import Document
+from parsers._json import read_object
 from parsers._shape import Info, jc_parser
 
 NAME = "pmxcfs_version"
@@ -48,22 +48,21 @@ def read(text: str) -> PmxcfsVersion:
     Raises:
         ParseError: not JSON, or a required counter is missing.
     """
-    document = Document(NAME, text)
-    top = document.mapping(document.top, "the document")
-    starttime, clinfo, vmlist = (document.integer(top, key, "the document") for key in _REQUIRED)
-    stores = document.mapping(document.required(top, "kvstore", "the document"), "'kvstore'")
+    top = read_object(NAME, text)
+    starttime, clinfo, vmlist = map(top.integer, _REQUIRED)
+    stores = top.mapping("kvstore")
     kvstore: list[tuple[str, tuple[tuple[str, int], ...]]] = []
-    for node, value in stores.items():
-        counters = document.mapping(value, f"'kvstore' of {node!r}")
-        kvstore.append((node, tuple((key, document.integer(counters, key, f"{node!r}")) for key in counters)))
-    files = [key for key, value in top.items() if isinstance(value, int) and key not in _REQUIRED]
+    for node in stores.values:
+        counters = stores.mapping(node, f"'kvstore' of {node!r}").called(repr(node))
+        kvstore.append((node, tuple((key, counters.integer(key)) for key in counters.values)))
+    files = [key for key, value in top.values.items() if isinstance(value, int) and key not in _REQUIRED]
     return PmxcfsVersion(
         starttime=starttime,
         clinfo=clinfo,
         vmlist=vmlist,
-        files=tuple((key, document.integer(top, key, "the document")) for key in files),
+        files=tuple((key, top.integer(key)) for key in files),
         kvstore=tuple(kvstore),
-        extra=document.extra(top, frozenset({*_REQUIRED, *files, "kvstore"})),
+        extra=top.extra(frozenset({*_REQUIRED, *files, "kvstore"})),
     )
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from parsers._json import Document, Value
+from parsers._json import Document, Value, read_object
 from parsers._shape import Info, jc_parser
 from parsers._source import Source
 
@@ -59,26 +59,24 @@ def read(text: str) -> VmList:
     Raises:
         ParseError: not JSON, a required key is missing, or a guest is of an unknown type.
     """
-    document = Document(NAME, text)
-    top = document.mapping(document.top, "the document")
-    if "ids" not in top and not top.keys() <= _TOP:
-        raise document.error("'ids' is missing, and unknown keys are present")
-    ids = document.mapping(top.get("ids", {}), "'ids'")
+    top = read_object(NAME, text)
+    if "ids" not in top and not top.values.keys() <= _TOP:
+        raise top.document.error("'ids' is missing, and unknown keys are present")
+    ids = top.mapping("ids", optional=True)
     source = Source(NAME, text)
-    guests = [_guest(document, source.integer(key, f"guest {key!r}"), value) for key, value in ids.items()]
+    guests = [_guest(top.document, source.integer(key, f"guest {key!r}"), value) for key, value in ids.values.items()]
     guests.sort(key=lambda guest: guest.vmid)
     if len({guest.vmid for guest in guests}) != len(guests):
-        raise document.error("duplicate VMID")
-    return VmList(document.integer(top, "version", "the document"), tuple(guests), document.extra(top, _TOP))
+        raise top.document.error("duplicate VMID")
+    return VmList(top.integer("version"), tuple(guests), top.extra(_TOP))
 
 
 def _guest(document: Document, vmid: int, value: Value) -> VmListEntry:
-    what = f"guest {vmid}"
-    guest = document.mapping(value, what)
-    kind = document.text(guest, "type", what)
+    guest = document.mapping(value, f"guest {vmid}")
+    kind = guest.text("type")
     if kind not in _TYPES:
-        raise document.error(f"{what} is of unknown type {kind!r}")
-    return VmListEntry(vmid, document.text(guest, "node", what), kind, document.integer(guest, "version", what))
+        raise document.error(f"guest {vmid} is of unknown type {kind!r}")
+    return VmListEntry(vmid, guest.text("node"), kind, guest.integer("version"))
 
 
 parse = jc_parser(read)

@@ -16,7 +16,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from parsers._json import Document, Value
+from parsers._json import Document, Value, read_object
 from parsers._shape import Info, jc_parser
 
 NAME = "replication_state"
@@ -81,12 +81,11 @@ def read(text: str) -> tuple[ReplicationState, ...]:
     Raises:
         ParseError: not JSON, a guest or target is invalid, or a required key is missing.
     """
-    document = Document(NAME, text)
-    guests = document.mapping(document.top, "the document")
+    guests = read_object(NAME, text)
     return tuple(
-        _state(document, guest, target, value)
-        for guest, targets in sorted(guests.items())
-        for target, value in sorted(document.mapping(targets, f"guest {guest!r}").items())
+        _state(guests.document, guest, target, value)
+        for guest in sorted(guests.values)
+        for target, value in sorted(guests.mapping(guest, f"guest {guest!r}").values.items())
     )
 
 
@@ -96,30 +95,23 @@ def _state(document: Document, guest: str, target: str, value: Value) -> Replica
     if not _GUEST.fullmatch(guest) or node is None:
         raise document.error(f"{what} is not keyed by guest and node")
     state = document.mapping(value, what)
-    storages = document.sequence(state.get("storeid_list", []), f"'storeid_list' of {what}")
+    storages = state.sequence("storeid_list", f"'storeid_list' of {what}", optional=True)
     if not all(isinstance(storage, str) for storage in storages):
         raise document.error(f"'storeid_list' of {what} must contain only names")
-
-    def text(key: str) -> str | None:
-        return document.text(state, key, what) if state.get(key) is not None else None
-
-    def integer(key: str) -> int | None:
-        return document.integer(state, key, what) if state.get(key) is not None else None
-
     return ReplicationState(
         guest=int(guest),
         target=node[1],
-        last_sync=document.integer(state, "last_sync", what),
-        last_try=document.integer(state, "last_try", what),
-        last_iteration=document.integer(state, "last_iteration", what),
-        fail_count=document.integer(state, "fail_count", what),
-        duration=document.fraction(state, "duration", what) if state.get("duration") is not None else None,
-        last_node=text("last_node"),
+        last_sync=state.integer("last_sync"),
+        last_try=state.integer("last_try"),
+        last_iteration=state.integer("last_iteration"),
+        fail_count=state.integer("fail_count"),
+        duration=state.fraction("duration") if state.is_set("duration") else None,
+        last_node=state.optional_text("last_node"),
         storages=tuple(storages),
-        error=text("error"),
-        pid=integer("pid"),
-        ptime=integer("ptime"),
-        extra=document.extra(state, _KNOWN),
+        error=state.optional_text("error"),
+        pid=state.integer("pid") if state.is_set("pid") else None,
+        ptime=state.integer("ptime") if state.is_set("ptime") else None,
+        extra=state.extra(_KNOWN),
     )
 
 
