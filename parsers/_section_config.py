@@ -21,7 +21,7 @@ _PLACEHOLDER = re.compile(r"[ \t]+<[a-z]+-[0-9a-f]+>\s*")
 
 @dataclass(frozen=True, slots=True)
 class ConfigSection:
-    """One section.
+    """One section, and the conversions of its options.
 
     Attributes:
         type: the part of the header before the colon.
@@ -30,6 +30,7 @@ class ConfigSection:
         options: the value and line number for each key; the value is empty for a bare key.
     """
 
+    source: ConfigurationFile
     type: str
     id: str
     line: int
@@ -43,89 +44,81 @@ class ConfigSection:
         """Return the options whose keys are not *known*."""
         return tuple((key, value) for key, (value, _) in self.options.items() if key not in known)
 
+    def required(self, key: str) -> str:
+        """Return the value of *key*, which must be present."""
+        value = self.get(key)
+        if not value:
+            raise self.source.error(f"{key!r} is missing in this section", self.line)
+        return value
 
-class Sections:
-    """The sections of one file, and conversions of their options.
+    def integer(self, key: str) -> int | None:
+        """Return the integer at *key*, or None if it is not set."""
+        if key not in self.options:
+            return None
+        value, line = self.options[key]
+        return self.source.integer(value, key, line)
 
-    Args:
-        parser: name of the parser, for errors.
-        text: contents of the file, which may be empty.
+    def fraction(self, key: str) -> float | None:
+        """Return the number at *key*, or None if it is not set."""
+        if key not in self.options:
+            return None
+        value, line = self.options[key]
+        return self.source.fraction(value, key, line)
+
+    def flag(self, key: str) -> bool | None:
+        """Return the boolean at *key*: a bare key or one of Proxmox VE's spellings. Return None if it is not set."""
+        if key not in self.options:
+            return None
+        value, line = self.options[key]
+        return self.source.choice(value.lower(), _TRUTH, key, line)
+
+    def words(self, key: str) -> tuple[str, ...]:
+        """Return the entries of the list at *key*, which are separated by commas, semicolons or whitespace."""
+        value = self.get(key) or ""
+        return tuple(word for word in re.split(r"[,;\s]+", value) if word)
+
+    def priorities(self, key: str) -> tuple[tuple[str, int | None], ...]:
+        """Return the entries of a list such as ``pve1:2,pve2``, each with the priority after its colon."""
+        found: list[tuple[str, int | None]] = []
+        for entry in self.words(key):
+            name, colon, number = entry.partition(":")
+            line = self.options[key][1]
+            if not name:
+                raise self.source.error(f"{key} has an entry without a node name", line)
+            found.append((name, self.source.integer(number, f"priority of {name}", line) if colon else None))
+        return tuple(found)
+
+    def error(self, reason: str) -> ParseError:
+        """Return an error about the header of the section."""
+        return self.source.error(reason, self.line)
+
+
+def read_sections(parser: str, text: str) -> list[ConfigSection]:
+    """Return the sections of a file, which may be empty. *parser* is the name of the parser, for errors.
 
     Raises:
         ParseError: a line is not understood, or a section or an option occurs twice.
     """
-
-    def __init__(self, parser: str, text: str) -> None:
-        self._source = ConfigurationFile(parser, text)
-        self._source.refuse_complaint()
-        self.all: list[ConfigSection] = []
-        seen: set[tuple[str, str]] = set()
-        current: ConfigSection | None = None
-        for number, line in enumerate(self._source.lines, 1):
-            if line.lstrip().startswith("#") or _PLACEHOLDER.fullmatch(line):
-                continue
-            if not line.strip():
-                current = None
-            elif current is not None and (option := _OPTION.fullmatch(line)):
-                if option[1] in current.options:
-                    raise self._source.error("duplicate option", number)
-                current.options[option[1]] = (option[2] or "", number)
-            elif heading := _HEADING.fullmatch(line):
-                if (heading[1], heading[2]) in seen:
-                    raise self._source.error("duplicate section", number)
-                seen.add((heading[1], heading[2]))
-                current = ConfigSection(heading[1], heading[2], number, {})
-                self.all.append(current)
-            else:
-                raise self._source.error("expected a section header or an option", number)
-
-    def required(self, section: ConfigSection, key: str) -> str:
-        """Return the value of *key*, which must be present."""
-        value = section.get(key)
-        if not value:
-            raise self._source.error(f"{key!r} is missing in this section", section.line)
-        return value
-
-    def integer(self, section: ConfigSection, key: str) -> int | None:
-        """Return the integer at *key*, or None if it is not set."""
-        if key not in section.options:
-            return None
-        value, line = section.options[key]
-        return self._source.integer(value, key, line)
-
-    def fraction(self, section: ConfigSection, key: str) -> float | None:
-        """Return the number at *key*, or None if it is not set."""
-        if key not in section.options:
-            return None
-        value, line = section.options[key]
-        return self._source.fraction(value, key, line)
-
-    def flag(self, section: ConfigSection, key: str) -> bool | None:
-        """Return the boolean at *key*: a bare key or one of Proxmox VE's spellings. Return None if it is not set."""
-        if key not in section.options:
-            return None
-        value, line = section.options[key]
-        return self._source.choice(value.lower(), _TRUTH, key, line)
-
-    def words(self, section: ConfigSection, key: str) -> tuple[str, ...]:
-        """Return the entries of the list at *key*, which are separated by commas, semicolons or whitespace."""
-        value = section.get(key) or ""
-        return tuple(word for word in re.split(r"[,;\s]+", value) if word)
-
-    def priorities(self, section: ConfigSection, key: str) -> tuple[tuple[str, int | None], ...]:
-        """Return the entries of a list such as ``pve1:2,pve2``, each with the priority after its colon."""
-        found: list[tuple[str, int | None]] = []
-        for entry in self.words(section, key):
-            name, colon, number = entry.partition(":")
-            line = section.options[key][1]
-            if not name:
-                raise self._source.error(f"{key} has an entry without a node name", line)
-            found.append((name, self._source.integer(number, f"priority of {name}", line) if colon else None))
-        return tuple(found)
-
-    def error_at(self, section: ConfigSection, reason: str) -> ParseError:
-        """Return an error about the heading of *section*."""
-        return self._source.error(reason, section.line)
+    source = ConfigurationFile(parser, text)
+    source.refuse_complaint()
+    sections: dict[tuple[str, str], ConfigSection] = {}
+    current: ConfigSection | None = None
+    for number, line in enumerate(source.lines, 1):
+        if line.lstrip().startswith("#") or _PLACEHOLDER.fullmatch(line):
+            continue
+        if not line.strip():
+            current = None
+        elif current is not None and (option := _OPTION.fullmatch(line)):
+            if option[1] in current.options:
+                raise source.error("duplicate option", number)
+            current.options[option[1]] = (option[2] or "", number)
+        elif heading := _HEADING.fullmatch(line):
+            if (heading[1], heading[2]) in sections:
+                raise source.error("duplicate section", number)
+            current = sections[heading[1], heading[2]] = ConfigSection(source, heading[1], heading[2], number, {})
+        else:
+            raise source.error("expected a section header or an option", number)
+    return list(sections.values())
 
 
 _TRUTH = {

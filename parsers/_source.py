@@ -6,6 +6,7 @@ Conversions never guess: they have no defaults, accept no sign on unsigned value
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator, Sequence
 
 from parsers.errors import ParseError
 
@@ -66,6 +67,22 @@ class Source:
         """Raise ParseError if the first line is the error message of a command and not the contents of a file."""
         if self.lines and _ERROR_MESSAGE.match(self.lines[0]):
             raise self.error("got an error message instead of the file contents", 1)
+
+    def refuse_duplicates(self, keys: Sequence[object], reason: str, line: int = 0) -> None:
+        """Raise ParseError if one of *keys* occurs twice."""
+        if len(set(keys)) != len(keys):
+            raise self.error(reason, line)
+
+    def match(self, pattern: re.Pattern[str], line: int, reason: str) -> re.Match[str]:
+        """Return the match of the whole line number *line*. Raise ParseError with *reason* if there is none."""
+        match = pattern.fullmatch(self.lines[line - 1])
+        if match is None:
+            raise self.error(reason, line)
+        return match
+
+    def matches(self, pattern: re.Pattern[str], reason: str, *, start: int = 1) -> Iterator[tuple[int, re.Match[str]]]:
+        """Yield the number and the :meth:`match` of each line from number *start* on."""
+        return ((number, self.match(pattern, number, reason)) for number in range(start, len(self.lines) + 1))
 
     def integer(self, word: str, what: str, line: int = 0) -> int:
         """Convert *word*, decimal or 0x…, to an unsigned integer of at most 64 bits."""

@@ -71,11 +71,10 @@ def read(text: str) -> Upgrade:
     """
     source = Source(NAME, text)
     source.refuse_nothing()
-    summary_index = next((number for number, line in enumerate(source.lines) if _COUNTS.fullmatch(line)), None)
-    if summary_index is None:
+    counts = next(filter(None, map(_COUNTS.fullmatch, source.lines)), None)
+    if counts is None:
         raise source.error("apt's summary line with the package counts is missing")
-    counts = _COUNTS.fullmatch(source.lines[summary_index])
-    assert counts is not None
+    summary_index = source.lines.index(counts[0])
     upgraded, new, removed, kept_back = (
         source.integer(word, "a package count", summary_index + 1) for word in counts.groups()
     )

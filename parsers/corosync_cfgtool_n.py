@@ -94,9 +94,7 @@ def read(text: str) -> Reachability:
     """
     source = Source(NAME, text)
     source.refuse_nothing()
-    local = _LOCAL.fullmatch(source.lines[0])
-    if local is None:
-        raise source.error("the line 'Local node ID' is missing", 1)
+    local = source.match(_LOCAL, 1, "the line 'Local node ID' is missing")
     nodeid = source.integer(local[1], "Local node ID", 1)
     peers: dict[int, tuple[list[PeerLink], list[tuple[str, str]]]] = {}
     links: list[PeerLink] | None = None

@@ -109,9 +109,7 @@ def read(text: str) -> LinkStatus:
             block.append((number, line))
     if not links:
         raise source.error("no link is listed")
-    numbers = [link.number for link in links]
-    if len(set(numbers)) != len(numbers):
-        raise source.error("a link is listed twice")
+    source.refuse_duplicates([link.number for link in links], "a link is listed twice")
     return LinkStatus(heading[0], heading[1], tuple(links))
 
 
@@ -158,8 +156,7 @@ def _link(source: Source, lines: list[tuple[int, str]], local: int | None) -> Li
         peers = [LinkPeer(None, place, _BRIEF_STATES.get(mark, mark)) for place, mark in enumerate(status)]
         status = ""
     known = [peer.nodeid for peer in peers if peer.nodeid is not None]
-    if len(set(known)) != len(known):
-        raise source.error("a node is listed twice on this link", number)
+    source.refuse_duplicates(known, "a node is listed twice on this link", number)
     if known and local is not None and local not in known:
         raise source.error(f"the local node {local} is not listed on this link", number)
     link_number = source.integer(heading[1], "LINK ID", number)

@@ -110,10 +110,7 @@ def read(text: str) -> CmapDump:
     source = Source(NAME, text)
     source.refuse_nothing()
     entries: list[CmapEntry] = []
-    for number, line in enumerate(source.lines, 1):
-        match = _ENTRY.fullmatch(line)
-        if match is None:
-            raise source.error("expected a line of the form 'key (type) = value'", number)
+    for number, match in source.matches(_ENTRY, "expected a line of the form 'key (type) = value'"):
         if match[2] in _INTEGER_TYPES and not _INTEGER.fullmatch(match[3]):
             raise source.error(f"expected a number of type {match[2]}", number)
         entries.append(CmapEntry(match[1], match[2], match[3]))

@@ -270,9 +270,7 @@ def _members(source: Source, sections: _Sections) -> MemberList:
             configured_votes=None if configured is None else source.integer(configured, "votes", number),
             name=row["name"],
         )
-    ids = [member.nodeid for member in members]
-    if len(set(ids)) != len(ids):
-        raise source.error("a node ID is listed twice")
+    source.refuse_duplicates([member.nodeid for member in members], "a node ID is listed twice")
     return MemberList(tuple(members), qdevice)
 
 

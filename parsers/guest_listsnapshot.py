@@ -74,10 +74,7 @@ def read(text: str) -> SnapshotTree:
     source.refuse_nothing()
     branch: list[tuple[int, str]] = []
     snapshots: list[ListedSnapshot] = []
-    for number, line in enumerate(source.lines, 1):
-        match = _LINE.fullmatch(line)
-        if match is None:
-            raise source.error("unrecognized line in the listsnapshot output", number)
+    for number, match in source.matches(_LINE, "unrecognized line in the listsnapshot output"):
         indent, name = len(match["indent"]), match["name"]
         while branch and branch[-1][0] >= indent:
             branch.pop()

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from parsers._section_config import ConfigSection, Sections
+from parsers._section_config import ConfigSection, read_sections
 from parsers._shape import Info, jc_parser
 
 NAME = "ha_groups_cfg"
@@ -46,19 +46,18 @@ def read(text: str) -> tuple[HaGroup, ...]:
     Raises:
         ParseError: a line is not understood, a group has no nodes, or a group or option occurs twice.
     """
-    sections = Sections(NAME, text)
-    return tuple(_group(sections, section) for section in sections.all)
+    return tuple(map(_group, read_sections(NAME, text)))
 
 
-def _group(sections: Sections, section: ConfigSection) -> HaGroup:
+def _group(section: ConfigSection) -> HaGroup:
     if section.type != "group":
-        raise sections.error_at(section, "expected the header of an HA group")
-    sections.required(section, "nodes")
+        raise section.error("expected the header of an HA group")
+    section.required("nodes")
     return HaGroup(
         name=section.id,
-        nodes=sections.priorities(section, "nodes"),
-        restricted=sections.flag(section, "restricted") or False,
-        nofailback=sections.flag(section, "nofailback") or False,
+        nodes=section.priorities("nodes"),
+        restricted=section.flag("restricted") or False,
+        nofailback=section.flag("nofailback") or False,
         comment=section.get("comment") or "",
         extra=section.extra(_KNOWN),
     )

@@ -15,7 +15,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from parsers._section_config import ConfigSection, Sections
+from parsers._section_config import ConfigSection, read_sections
 from parsers._shape import Info, jc_parser
 
 NAME = "ha_resources_cfg"
@@ -63,22 +63,21 @@ def read(text: str) -> tuple[HaResource, ...]:
     Raises:
         ParseError: a line is not understood, or a resource or option occurs twice.
     """
-    sections = Sections(NAME, text)
-    return tuple(_resource(sections, section) for section in sections.all)
+    return tuple(map(_resource, read_sections(NAME, text)))
 
 
-def _resource(sections: Sections, section: ConfigSection) -> HaResource:
+def _resource(section: ConfigSection) -> HaResource:
     if not _VMID.fullmatch(section.id):
-        raise sections.error_at(section, "expected a VMID")
+        raise section.error("expected a VMID")
     return HaResource(
         sid=f"{section.type}:{section.id}",
         type=section.type,
         vmid=int(section.id),
         state=section.get("state"),
         group=section.get("group"),
-        max_restart=sections.integer(section, "max_restart"),
-        max_relocate=sections.integer(section, "max_relocate"),
-        failback=sections.flag(section, "failback"),
+        max_restart=section.integer("max_restart"),
+        max_relocate=section.integer("max_relocate"),
+        failback=section.flag("failback"),
         comment=section.get("comment") or "",
         extra=section.extra(_KNOWN),
     )

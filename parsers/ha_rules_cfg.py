@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from parsers._section_config import ConfigSection, Sections
+from parsers._section_config import ConfigSection, read_sections
 from parsers._shape import Info, jc_parser
 from parsers._source import percent_decoded
 
@@ -54,24 +54,23 @@ def read(text: str) -> tuple[HaRule, ...]:
     Raises:
         ParseError: a line is not understood, a required option is missing, or a rule or option occurs twice.
     """
-    sections = Sections(NAME, text)
-    return tuple(_rule(sections, section) for section in sections.all)
+    return tuple(map(_rule, read_sections(NAME, text)))
 
 
-def _rule(sections: Sections, section: ConfigSection) -> HaRule:
-    sections.required(section, "resources")
+def _rule(section: ConfigSection) -> HaRule:
+    section.required("resources")
     if section.type == "node-affinity":
-        sections.required(section, "nodes")
+        section.required("nodes")
     if section.type == "resource-affinity":
-        sections.required(section, "affinity")
+        section.required("affinity")
     return HaRule(
         id=section.id,
         type=section.type,
-        resources=sections.words(section, "resources"),
-        nodes=sections.priorities(section, "nodes"),
-        strict=sections.flag(section, "strict") or False,
+        resources=section.words("resources"),
+        nodes=section.priorities("nodes"),
+        strict=section.flag("strict") or False,
         affinity=section.get("affinity"),
-        disabled=sections.flag(section, "disable") or False,
+        disabled=section.flag("disable") or False,
         comment=percent_decoded(section.get("comment") or ""),
         extra=section.extra(_KNOWN),
     )

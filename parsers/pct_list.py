@@ -60,8 +60,7 @@ def read(text: str) -> tuple[PctGuest, ...]:
     guests = [_guest(source, columns[4:], number, line) for number, line in enumerate(source.lines[1:], 2)]
     if not guests:
         raise source.error("the table has a header, but lists no container")
-    if len({guest.vmid for guest in guests}) != len(guests):
-        raise source.error("a container is listed twice")
+    source.refuse_duplicates([guest.vmid for guest in guests], "a container is listed twice")
     return tuple(guests)
 
 

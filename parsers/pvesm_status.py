@@ -49,18 +49,14 @@ def read(text: str) -> tuple[StorageStatus, ...]:
     """
     source = Source(NAME, text)
     source.refuse_nothing()
-    if not _HEADING.fullmatch(source.lines[0]):
-        raise source.error("expected the table header of pvesm status", 1)
-    storages = [_storage(source, number, line) for number, line in enumerate(source.lines[1:], 2)]
-    if len({storage.name for storage in storages}) != len(storages):
-        raise source.error("a storage is listed twice")
+    source.match(_HEADING, 1, "expected the table header of pvesm status")
+    rows = source.matches(_ROW, "unrecognized line in the pvesm status output", start=2)
+    storages = [_storage(source, number, row) for number, row in rows]
+    source.refuse_duplicates([storage.name for storage in storages], "a storage is listed twice")
     return tuple(storages)
 
 
-def _storage(source: Source, number: int, line: str) -> StorageStatus:
-    row = _ROW.fullmatch(line)
-    if row is None:
-        raise source.error("unrecognized line in the pvesm status output", number)
+def _storage(source: Source, number: int, row: re.Match[str]) -> StorageStatus:
     available, total = (source.integer(row[key.lower()], key, number) for key in ("Available", "Total"))
     return StorageStatus(row["name"], row["type"], row["status"], available, total)
 

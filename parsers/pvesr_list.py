@@ -56,16 +56,13 @@ def read(text: str) -> tuple[ListedJob, ...]:
     source.refuse_nothing()
     if source.lines[0].split() != _HEADING:
         raise source.error("expected the table header of pvesr list", 1)
-    jobs = [_job(source, number, line) for number, line in enumerate(source.lines[1:], 2)]
-    if len({job.id for job in jobs}) != len(jobs):
-        raise source.error("a job is listed twice")
+    jobs = [_job(source, number) for number in range(2, len(source.lines) + 1)]
+    source.refuse_duplicates([job.id for job in jobs], "a job is listed twice")
     return tuple(jobs)
 
 
-def _job(source: Source, number: int, line: str) -> ListedJob:
-    row = _ROW.fullmatch(line)
-    if row is None:
-        raise source.error("unrecognized line in the pvesr list output", number)
+def _job(source: Source, number: int) -> ListedJob:
+    row = source.match(_ROW, number, "unrecognized line in the pvesr list output")
     rate = None if row["rate"] == "-" else source.fraction(row["rate"], "Rate", number)
     enabled = source.choice(row["enabled"], _ENABLED, "Enabled", number)
     return ListedJob(row["id"], row["target"], row["schedule"], rate, enabled)

@@ -70,20 +70,17 @@ def read(text: str) -> tuple[JobStatus, ...]:
     jobs: list[JobStatus] = []
     for number, line in enumerate(source.lines[1:], 2):
         if _JOB.fullmatch(line):
-            jobs.append(_job(source, number, line))
+            jobs.append(_job(source, number))
         elif jobs and jobs[-1].state not in ("OK", "SYNCING"):
             jobs[-1] = replace(jobs[-1], state=f"{jobs[-1].state}\n{line}")
         else:
             raise source.error("unrecognized line in the pvesr status output", number)
-    if len({job.id for job in jobs}) != len(jobs):
-        raise source.error("a job is listed twice")
+    source.refuse_duplicates([job.id for job in jobs], "a job is listed twice")
     return tuple(jobs)
 
 
-def _job(source: Source, number: int, line: str) -> JobStatus:
-    row = _ROW.fullmatch(line)
-    if row is None:
-        raise source.error("unrecognized line in the pvesr status output", number)
+def _job(source: Source, number: int) -> JobStatus:
+    row = source.match(_ROW, number, "unrecognized line in the pvesr status output")
     return JobStatus(
         id=row["id"],
         enabled=source.choice(row["enabled"], _ENABLED, "Enabled", number),

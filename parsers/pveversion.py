@@ -44,9 +44,7 @@ def read(text: str) -> PveVersion:
     """
     source = Source(NAME, text)
     source.refuse_nothing()
-    match = _LINE.fullmatch(source.lines[0])
-    if match is None:
-        raise source.error("expected the version line of pveversion", 1)
+    match = source.match(_LINE, 1, "expected the version line of pveversion")
     if len(source.lines) > 1:
         raise source.error("unexpected text after the version line", 2)
     return PveVersion(match[1], match[2], match[3], match[4])

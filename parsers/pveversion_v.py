@@ -58,10 +58,7 @@ def read(text: str) -> PackageVersions:
     source = Source(NAME, text)
     source.refuse_nothing()
     packages: dict[str, PackageVersion] = {}
-    for number, line in enumerate(source.lines, 1):
-        match = _LINE.fullmatch(line)
-        if match is None:
-            raise source.error("unrecognized line in the pveversion -v output", number)
+    for number, match in source.matches(_LINE, "unrecognized line in the pveversion -v output"):
         if match["name"] in packages:
             raise source.error("this package is listed twice", number)
         packages[match["name"]] = PackageVersion(match["name"], match["version"], match["bad"] or match["note"])

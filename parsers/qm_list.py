@@ -64,8 +64,7 @@ def read(text: str) -> tuple[QmGuest, ...]:
     guests = [_guest(source, columns[6:], number, line) for number, line in enumerate(source.lines[1:], 2)]
     if not guests:
         raise source.error("the table has a header, but lists no VM")
-    if len({guest.vmid for guest in guests}) != len(guests):
-        raise source.error("a VM is listed twice")
+    source.refuse_duplicates([guest.vmid for guest in guests], "a VM is listed twice")
     return tuple(guests)
 
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from parsers._section_config import ConfigSection, Sections
+from parsers._section_config import ConfigSection, read_sections
 from parsers._shape import Info, jc_parser
 from parsers._source import percent_decoded
 
@@ -62,25 +62,24 @@ def read(text: str) -> tuple[ReplicationJob, ...]:
     Raises:
         ParseError: a line is not understood, a job has no target or a malformed id, or a job or option occurs twice.
     """
-    sections = Sections(NAME, text)
-    return tuple(_job(sections, section) for section in sections.all)
+    return tuple(map(_job, read_sections(NAME, text)))
 
 
-def _job(sections: Sections, section: ConfigSection) -> ReplicationJob:
+def _job(section: ConfigSection) -> ReplicationJob:
     match = _ID.fullmatch(section.id)
     if match is None:
-        raise sections.error_at(section, "invalid replication job ID")
+        raise section.error("invalid replication job ID")
     return ReplicationJob(
         id=section.id,
         guest=int(match[1]),
         number=int(match[2]),
         type=section.type,
-        target=sections.required(section, "target"),
+        target=section.required("target"),
         source=section.get("source"),
         schedule=section.get("schedule"),
-        rate=sections.fraction(section, "rate"),
+        rate=section.fraction("rate"),
         comment=percent_decoded(section.get("comment") or ""),
-        disabled=sections.flag(section, "disable") or False,
+        disabled=section.flag("disable") or False,
         remove_job=section.get("remove_job"),
         extra=section.extra(_KNOWN),
     )

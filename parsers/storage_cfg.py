@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from parsers._section_config import Sections
+from parsers._section_config import read_sections
 from parsers._shape import Info, jc_parser
 
 NAME = "storage_cfg"
@@ -53,25 +53,20 @@ def read(text: str) -> tuple[Storage, ...]:
     Raises:
         ParseError: a line is not understood, or a storage or option occurs twice.
     """
-    sections = Sections(NAME, text)
-    seen: set[str] = set()
-    storages: list[Storage] = []
-    for section in sections.all:
-        if section.id in seen:
-            raise sections.error_at(section, "duplicate storage ID")
-        seen.add(section.id)
-        storages.append(
-            Storage(
-                id=section.id,
-                type=section.type,
-                content=sections.words(section, "content"),
-                nodes=sections.words(section, "nodes"),
-                disabled=sections.flag(section, "disable") or False,
-                shared=sections.flag(section, "shared"),
-                options=section.extra(frozenset()),
-            )
+    storages: dict[str, Storage] = {}
+    for section in read_sections(NAME, text):
+        if section.id in storages:
+            raise section.error("duplicate storage ID")
+        storages[section.id] = Storage(
+            id=section.id,
+            type=section.type,
+            content=section.words("content"),
+            nodes=section.words("nodes"),
+            disabled=section.flag("disable") or False,
+            shared=section.flag("shared"),
+            options=section.extra(frozenset()),
         )
-    return tuple(storages)
+    return tuple(storages.values())
 
 
 parse = jc_parser(read)

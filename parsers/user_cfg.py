@@ -69,9 +69,7 @@ def read(text: str) -> UserCfg:
     for number, line in enumerate(source.lines, 1):
         if not line.strip():
             continue
-        match = _LINE.fullmatch(line)
-        if match is None:
-            raise source.error("expected a user, group, role, token, permission or pool", number)
+        match = source.match(_LINE, number, "expected a user, group, role, token, permission or pool")
         if match[1] == "pool":
             pool = _pool(source, number, match[2])
             if pool.name in pools:
