@@ -1,7 +1,7 @@
 """Parse the native output of Proxmox VE and corosync into frozen records, with one module per command or file format.
 
-Modules are imported on demand: ``parsers.get("corosync_quorumtool")`` and ``parsers.corosync_quorumtool`` each load a
-single module. Every parser module provides:
+Modules are imported on demand: ``parsers.get("corosync_quorumtool")`` loads a single module. Every parser module
+provides:
 
 * ``read(text) -> record``: pure and strict. It raises :class:`parsers.errors.ParseError` for unrecognized input.
 * ``parse(data, raw=False, quiet=False)`` and ``info``: the same parser with the interface of the jc project, for
@@ -17,7 +17,7 @@ from functools import cache
 from importlib import import_module
 from types import ModuleType
 
-_NOT_PARSERS = frozenset({"errors", "jcbridge", "records"})
+_NOT_PARSERS = frozenset({"errors", "jcbridge"})
 
 
 @cache
@@ -38,14 +38,3 @@ def get(name: str) -> ModuleType:
     if name not in names():
         raise KeyError(name)
     return import_module(f"{__name__}.{name}")
-
-
-def __getattr__(name: str) -> ModuleType:
-    """Load ``parsers.NAME`` when it is first used."""
-    if name.startswith("_") or name not in names():
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return get(name)
-
-
-def __dir__() -> list[str]:
-    return [*globals(), *names()]

@@ -145,20 +145,6 @@ def write_items(items: tuple[Item, ...], depth: int = 0) -> list[str]:
     return lines
 
 
-def canonical_items(items: tuple[Item, ...]) -> tuple[Item, ...]:
-    """Return *items* as Proxmox VE writes them: no comments, settings and sections together, sorted by name."""
-    kept: list[Item] = []
-    for item in items:
-        if isinstance(item, Setting):
-            kept.append(Setting(item.key, item.value))
-        elif isinstance(item, Section):
-            kept.append(Section(item.name, canonical_items(item.items)))
-    kept.sort(
-        key=lambda item: item.key if isinstance(item, Setting) else item.name if isinstance(item, Section) else ""
-    )
-    return tuple(kept)
-
-
 def objections(items: tuple[Item, ...]) -> list[tuple[int, str]]:
     """Return the lines of *items* that corosync or Proxmox VE would misread, as line number and reason."""
     found: list[tuple[int, str]] = []

@@ -34,7 +34,6 @@ __all__ = [
     "Item",
     "Section",
     "Setting",
-    "canonical",
     "objections",
     "parse",
     "read",
@@ -240,12 +239,6 @@ def read(text: str) -> CorosyncConf:
 def serialise(conf: CorosyncConf) -> str:
     """Return the text of *conf*: unchanged parts byte for byte, and changed parts in Proxmox VE's format."""
     return "\n".join(_corosync_tree.write_items(conf.items)) + ("\n" if conf.ends_with_newline else "")
-
-
-def canonical(conf: CorosyncConf) -> str:
-    """Return *conf* the way ``pvecm`` writes it: no comments, all sorted, a blank line after each section."""
-    sections = _corosync_tree.canonical_items(conf.items)
-    return "".join("\n".join([*_corosync_tree.write_items((section,)), "\n"]) for section in sections)
 
 
 def objections(conf: CorosyncConf) -> tuple[tuple[int, str], ...]:

@@ -20,7 +20,6 @@ from parsers._source import Source
 NAME = "pvesr_status"
 info = Info("`pvesr status` command parser", magic_commands=("pvesr status",))
 
-PENDING = "pending"
 
 _HEADING = ["JobID", "Enabled", "Target", "LastSync", "NextSync", "Duration", "FailCount", "State"]
 _TIME = r"[0-9]{4}-[0-9]{2}-[0-9]{2}_[0-9]{2}:[0-9]{2}:[0-9]{2}"

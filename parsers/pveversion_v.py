@@ -16,7 +16,6 @@ from parsers._source import Source
 NAME = "pveversion_v"
 info = Info("`pveversion -v` command parser", magic_commands=("pveversion -v",))
 
-NOT_INSTALLED = "not correctly installed"
 
 _LINE = re.compile(
     r"(?P<name>[a-z0-9][a-z0-9+.-]*): (?:(?P<version>[0-9][^\s()]*)|(?P<bad>[a-z][a-z ]*))(?: \((?P<note>.*)\))?"

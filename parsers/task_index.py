@@ -53,11 +53,6 @@ class Upid:
     id: str
     user: str
 
-    @property
-    def log_path(self) -> str:
-        """Return the path of the task's log on its node."""
-        return f"/var/log/pve/tasks/{self.text.split(':')[4][-1].upper()}/{self.text}"
-
 
 @dataclass(frozen=True, slots=True)
 class Task:

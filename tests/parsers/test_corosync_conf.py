@@ -87,10 +87,9 @@ def test_last_duplicate_key_in_corosync_conf_wins_and_is_reported() -> None:
 
 
 @pytest.mark.parametrize("name", ["pve-9.2/corosync_conf--twolinks", "made/corosync_conf--qdevice"])
-def test_corosync_conf_written_by_pvecm_is_canonical_and_has_no_syntax_warnings(name: str) -> None:
+def test_corosync_conf_written_by_pvecm_has_no_syntax_warnings(name: str) -> None:
     text = next(case.text for case in CASES if name in str(case))
     conf = corosync_conf.read(text)
-    assert corosync_conf.canonical(conf) == text
     assert corosync_conf.objections(conf) == ()
 
 
@@ -107,14 +106,6 @@ def test_lines_that_corosync_and_proxmox_ve_parse_differently_are_reported() -> 
 def test_corosync_conf_line_longer_than_511_bytes_is_reported() -> None:
     conf = corosync_conf.read(TOTEM.replace("}", f"  key: {'x' * 505}\n}}") + NODELIST)
     assert corosync_conf.objections(conf) == ((4, "corosync truncates lines after 511 bytes"),)
-
-
-def test_canonical_form_of_a_hand_edited_corosync_conf_describes_the_same_cluster() -> None:
-    text = next(case.text for case in CASES if "hand-edited" in str(case))
-    conf = corosync_conf.read(text)
-    again = corosync_conf.read(corosync_conf.canonical(conf))
-    assert (again.nodes, again.qdevice, again.cluster_name) == (conf.nodes, conf.qdevice, conf.cluster_name)
-    assert [sorted(link.settings) for link in again.interfaces] == [sorted(link.settings) for link in conf.interfaces]
 
 
 def test_reading_a_removed_required_corosync_setting_raises_a_parse_error() -> None:

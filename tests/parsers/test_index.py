@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 import parsers
+from parsers import qm_list
 from parsers.errors import ParseError
 
 
@@ -25,20 +26,15 @@ def test_importing_the_parsers_package_imports_no_parser_module() -> None:
     assert result.stdout.strip() == "[]"
 
 
-def test_parser_lookup_by_name_and_by_attribute_returns_the_same_module() -> None:
-    assert parsers.get("qm_list") is parsers.qm_list
-    assert parsers.qm_list.read("") == ()
+def test_parser_lookup_by_name_returns_the_module() -> None:
+    assert parsers.get("qm_list") is qm_list
+    assert qm_list.read("") == ()
 
 
 @pytest.mark.parametrize("name", ["no_such_parser", "errors", "_source", "jcbridge", "records"])
 def test_parser_lookup_raises_key_error_for_unknown_names_and_helper_modules(name: str) -> None:
     with pytest.raises(KeyError):
         parsers.get(name)
-
-
-def test_unknown_attribute_of_the_parsers_package_raises_attribute_error() -> None:
-    with pytest.raises(AttributeError, match="no_such_parser"):
-        _ = parsers.no_such_parser
 
 
 def test_parse_error_message_has_the_parser_line_number_reason_and_excerpt() -> None:

@@ -135,9 +135,9 @@ def test_running_task_has_no_status_and_does_not_count_as_succeeded() -> None:
     assert (task.status, task.succeeded) == (None, False)
 
 
-def test_task_log_path_is_derived_from_the_upid() -> None:
+def test_upid_is_read_without_its_line_terminator() -> None:
     upid = task_index.read_upid("UPID:pve5:00000310:000A2117:6B01217a:clusterjoin::root@pam:\n")
-    assert upid.log_path == "/var/log/pve/tasks/A/UPID:pve5:00000310:000A2117:6B01217a:clusterjoin::root@pam:"
+    assert upid.text == "UPID:pve5:00000310:000A2117:6B01217a:clusterjoin::root@pam:"
 
 
 def test_malformed_upid_with_a_path_traversal_is_rejected() -> None:
