@@ -13,7 +13,8 @@ from __future__ import annotations
 import json
 import re
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from math import inf
@@ -393,9 +394,24 @@ def decode_answers(output: bytes, nonce: str) -> Answers:
     return Answers(by_name, float(headers[-1][1]), float(headers[-1][2]))
 
 
+@contextmanager
+def expecting(name: str, reason: str, text: str) -> Iterator[None]:
+    """Turn the errors that an unexpected *text* causes in the block into a ParseError of the parser *name*."""
+    try:
+        yield
+    except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
+        raise ParseError(name, reason, excerpt=text[:80]) from error
+
+
 def from_json(name: str, text: str, build: Callable[[Any], T]) -> T:
     """Return the record that *build* makes of a program's JSON output. Raise ParseError for any other text."""
-    try:
+    with expecting(name, "unexpected output", text):
         return build(json.loads(text))
-    except (ValueError, LookupError, TypeError, AttributeError) as error:
-        raise ParseError(name, "unexpected output", excerpt=text[:80]) from error
+
+
+def matching_lines(name: str, reason: str, pattern: re.Pattern[str], lines: Iterable[str]) -> Iterator[re.Match[str]]:
+    """Yield the match of each whole line. Raise a ParseError of the parser *name* for a line that does not match."""
+    for line in lines:
+        if not (match := pattern.fullmatch(line)):
+            raise ParseError(name, reason, excerpt=line[:80])
+        yield match

@@ -10,7 +10,7 @@ from dataclasses import asdict, dataclass
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, expecting
 
 FOLDER = "/var/lib/pvefleet/agent"
 PEERS = f"{FOLDER}/peers.json"
@@ -133,7 +133,7 @@ def parse_last_seen(answers: Answers) -> Seen[tuple[LastSeen, ...]] | None:
 
 def parse_summary(line: str) -> LastSeen:
     """Parse the JSON line that :attr:`LastSeen.line` returns."""
-    try:
+    with expecting("last-seen", "the record is corrupt", line):
         record = json.loads(line)
         if record["format"] != _FORMAT:
             raise ParseError("last-seen", f"the record was written by a newer pvefleet (format {record['format']})")
@@ -153,10 +153,6 @@ def parse_summary(line: str) -> LastSeen:
             before_boot = RunningGuests(float(before["at"]), seen)
         boot = str(record.get("boot_id", "")), float(record.get("uptime", 0)), before_boot
         return LastSeen(str(record["node"]), float(record["at"]), str(record["fingerprint"]), guests, *boot)
-    except ParseError:
-        raise
-    except (ValueError, KeyError, TypeError, RecursionError) as error:
-        raise ParseError("last-seen", "the record is corrupt", excerpt=line[:80]) from error
 
 
 BLACK_BOX = ParsedSection("black-box", SOURCES, parse_last_seen, notes_only=True)

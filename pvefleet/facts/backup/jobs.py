@@ -11,7 +11,7 @@ from parsers import task_index
 from parsers.errors import ParseError
 from pvefleet.facts.guests.configs import EXIT_IF_MISSING
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source, read_once
+from pvefleet.facts.sources import Source, matching_lines, read_once
 from pvefleet.facts.task_logs import WITHOUT_ARGUMENTS
 
 
@@ -229,23 +229,19 @@ def _job(options: dict[str, list[str]]) -> BackupJob:
 
 
 def _attempts(text: str) -> tuple[BackupAttempt, ...]:
-    attempts = []
     # An error message may contain other line separators.
-    for line in filter(None, text.split("\n")):
-        match = _ATTEMPT.fullmatch(line)
-        if match is None:
-            raise ParseError(_ATTEMPTS.name, "expected the result of a backup", excerpt=line[:80])
-        upid, ended, storage, vmid, status = match.groups()
-        attempts.append(
-            BackupAttempt(
-                upid=task_index.read_upid(upid).text,
-                ended=int(ended, 16),
-                storage="" if storage == "-" else storage,
-                vmid=None if vmid == "-" else int(vmid),
-                error="" if status == "OK" else status.strip(),
-            )
-        )
-    return tuple(attempts)
+    rows = matching_lines(_ATTEMPTS.name, "expected the result of a backup", _ATTEMPT, filter(None, text.split("\n")))
+    return tuple(_attempt(*row.groups()) for row in rows)
+
+
+def _attempt(upid: str, ended: str, storage: str, vmid: str, status: str) -> BackupAttempt:
+    return BackupAttempt(
+        upid=task_index.read_upid(upid).text,
+        ended=int(ended, 16),
+        storage="" if storage == "-" else storage,
+        vmid=None if vmid == "-" else int(vmid),
+        error="" if status == "OK" else status.strip(),
+    )
 
 
 BACKUP_JOBS = section_of(_JOBS, "/etc/pve/jobs.cfg, vzdump.cron", _jobs, notes_only=True, is_shared=True)

@@ -12,9 +12,8 @@ import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from parsers.errors import ParseError
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source, scaled_timeout
+from pvefleet.facts.sources import Source, matching_lines, scaled_timeout
 
 _NAME = "last-samples"
 _DIRECTORY = "/var/lib/rrdcached/db"
@@ -72,6 +71,7 @@ for my $file (@ARGV) {
 }
 """
 _LINE = re.compile(r"(\d{1,9}) (\d{1,12}) (?:running|stopped (\d{1,12}))")
+_STATE_LINE = re.compile(r"(\d{1,9}) (\d{1,12}) (running|stopped)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,20 +89,13 @@ class LastSample:
 
 
 def _parse(text: str) -> tuple[LastSample, ...]:
-    samples = []
-    for line in text.splitlines():
-        if not (match := _LINE.fullmatch(line)):
-            raise ParseError(_NAME, "expected a VMID, a time and a state", excerpt=line[:80])
-        samples.append(LastSample(int(match[1]), int(match[2]), int(match[3]) if match[3] else None))
-    return tuple(samples)
+    rows = matching_lines(_NAME, "expected a VMID, a time and a state", _LINE, text.splitlines())
+    return tuple(LastSample(int(row[1]), int(row[2]), int(row[3]) if row[3] else None) for row in rows)
 
 
 def _parse_states(text: str) -> Mapping[int, bool]:
-    samples = []
-    for line in text.splitlines():
-        if not (match := re.fullmatch(r"(\d{1,9}) (\d{1,12}) (running|stopped)", line)):
-            raise ParseError("running-before-boot", "expected a VMID, a time and a state", excerpt=line[:80])
-        samples.append((int(match[2]), int(match[1]), match[3] == "running"))
+    rows = matching_lines("running-before-boot", "expected a VMID, a time and a state", _STATE_LINE, text.splitlines())
+    samples = [(int(row[2]), int(row[1]), row[3] == "running") for row in rows]
     # If a guest has two files, the newer sample wins.
     return {vmid: is_running for _, vmid, is_running in sorted(samples)}
 

@@ -21,7 +21,7 @@ from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.guests.tasks import error_lines
 from pvefleet.facts.pve import pmxcfs
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source
+from pvefleet.facts.sources import Source, expecting
 
 RUNNING, IO_ERROR = "running", "io-error"
 BUSY = "busy"
@@ -118,7 +118,7 @@ class MachineStates:
 def _parse(text: str) -> MachineStates:
     if not text.strip():
         return MachineStates()
-    try:
+    with expecting(_NAME, "expected the states of the VMs as JSON", text):
         report = json.loads(text)
         missed, tasks = report.get("missed", {}), report.get("tasks")
         unlocked = {vmid: config for vmid, config in missed.get("guests", {}).items() if "lock" not in (config or {})}
@@ -133,8 +133,6 @@ def _parse(text: str) -> MachineStates:
             running_tasks=None if tasks is None else tuple((str(kind), str(task_id)) for kind, task_id in tasks),
             latest_tasks={task_id: int(pid) for task_id, pid in report.get("latest_tasks", {}).items()},
         )
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
-        raise ParseError(_NAME, "expected the states of the VMs as JSON", excerpt=text[:80]) from error
 
 
 def _machine_state(vm: dict[str, Any], backup_running: bool) -> MachineState:

@@ -13,10 +13,9 @@ import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from parsers.errors import ParseError
 from pvefleet.facts.probes import exec_unless_stuck
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source, scaled_timeout
+from pvefleet.facts.sources import Answers, Source, matching_lines, scaled_timeout
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,13 +88,8 @@ def parse_replica_files(answers: Answers) -> Mapping[str, FileScan]:
 
 
 def _scans(text: str) -> Mapping[str, FileScan]:
-    scans = {}
-    for line in text.splitlines():
-        match = _RESULT.fullmatch(line)
-        if match is None:
-            raise ParseError(_NAME, "expected a dataset and the result of its scan", excerpt=line[:80])
-        scans[match[1]] = FileScan(int(match[2]), int(match[3]), match[4] == "changed")
-    return scans
+    rows = matching_lines(_NAME, "expected a dataset and the result of its scan", _RESULT, text.splitlines())
+    return {row[1]: FileScan(int(row[2]), int(row[3]), row[4] == "changed") for row in rows}
 
 
 REPLICA_FILES = ParsedSection(_NAME, (Source(_NAME, _READ, _SECONDS),), parse_replica_files, notes_only=True)

@@ -23,7 +23,7 @@ from pvefleet.facts.guests.prerequisites import (
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import exec_unless_stuck
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source, read_once
+from pvefleet.facts.sources import Answers, Source, expecting, read_once
 from pvefleet.facts.storage.plugin_sharing import PRINT_SHARING, read_sharing, without_sharing
 
 
@@ -156,11 +156,9 @@ def _machinery(text: str) -> HostResources:
 
 
 def _bridges(value: str) -> list[str]:
-    try:
+    with expecting("ip link", "expected a JSON list of interfaces", value):
         # If the kernel does not know the type, ip prints an empty object for each interface.
         return [str(link["ifname"]) for link in json.loads(value) if link]
-    except (ValueError, KeyError, TypeError):
-        raise ParseError("ip link", "expected a JSON list of interfaces", excerpt=value[:80]) from None
 
 
 def _mappings(text: str) -> tuple[DeviceMapping, ...]:

@@ -12,14 +12,13 @@ from collections.abc import Hashable
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-from parsers.errors import ParseError
 from pvefleet.core.copy_progress import CopyProgress, average_rate, percent_of, read_progress
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.guests.replication import LOGS, STATE
 from pvefleet.facts.guests.transfers_program import IO_UNIT, work_units
 from pvefleet.facts.runs.detached import FOLDER
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source
+from pvefleet.facts.sources import Source, expecting
 
 _NAME = "transfers"
 _TASK_LOGS = "/var/log/pve/tasks"
@@ -68,7 +67,7 @@ class Transfer:
 
 
 def _transfer(line: str) -> Transfer:
-    try:
+    with expecting(_NAME, "expected the state of a transfer", line):
         row = json.loads(line)
         logged = next(filter(None, (read_progress(text, row["estimate"]) for text in reversed(row["log"]))), None)
         position = (logged and replace(logged, rate=None), *work_units(row))
@@ -81,8 +80,6 @@ def _transfer(line: str) -> Transfer:
         return Transfer(
             TransferKind(row["kind"]), int(row["vmid"]), row["attempt"], int(row["pid"]), position, progress
         )
-    except (ValueError, KeyError, TypeError):
-        raise ParseError(_NAME, "expected the state of a transfer", excerpt=line[:80]) from None
 
 
 TRANSFERS = section_of(

@@ -5,11 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from parsers import pveversion
-from parsers.errors import ParseError
 from parsers.pveversion import PveVersion
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, expecting
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,11 +70,9 @@ def parse_machine(answers: Answers, *, sent: float, received: float) -> Seen[Mac
 
     def parse(text: str) -> Machine:
         lines = text.splitlines()
-        try:
+        with expecting("machine", "expected host name, boot id and uptime", text):
             hostname, boot_id, uptime = lines
             return Machine(hostname, boot_id, float(uptime.split()[0]), answers.began, offset, uncertainty)
-        except (ValueError, IndexError):
-            raise ParseError("machine", "expected host name, boot id and uptime", excerpt=text[:80]) from None
 
     return answers.read("machine", "/proc", parse)
 

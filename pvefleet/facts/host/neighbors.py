@@ -5,18 +5,15 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 
-from parsers.errors import ParseError
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source
+from pvefleet.facts.sources import Source, expecting
 
 _COMMAND = "ip -j neigh show"
 
 
 def _neighbors(text: str) -> Mapping[str, str]:
-    try:
+    with expecting("ip neigh", "expected a list of neighbors", text):
         return {str(entry["dst"]): entry["lladdr"].lower() for entry in json.loads(text) if "lladdr" in entry}
-    except (ValueError, KeyError, TypeError, AttributeError):
-        raise ParseError("ip neigh", "expected a list of neighbors", excerpt=text[:80]) from None
 
 
 NEIGHBORS = section_of(Source("neighbors", _COMMAND, 3, quick=True), "ip neigh", _neighbors, notes_only=True)

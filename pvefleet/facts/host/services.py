@@ -15,7 +15,7 @@ from pvefleet.facts.host.machine import Machine
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, expecting
 from pvefleet.facts.task_logs import WITHOUT_OPTIONS
 
 WEB_DAEMONS = ("pvedaemon", "pveproxy", "pvestatd")
@@ -116,7 +116,7 @@ def _parse_states(text: str) -> Mapping[str, UnitStatus]:
     units = {}
     for block in text.strip().split("\n\n"):
         shown = dict(line.partition("=")[::2] for line in block.splitlines())
-        try:
+        with expecting("systemctl show", "expected a unit in a known state", block):
             units[shown["Id"].removesuffix(".service")] = UnitStatus(
                 active_state=_ACTIVE_STATES[shown["ActiveState"]],
                 has_job=bool(shown.get("Job")),
@@ -124,8 +124,6 @@ def _parse_states(text: str) -> Mapping[str, UnitStatus]:
                 active_since=int(shown.get("ActiveEnterTimestampMonotonic", 0)) / 1e6,
                 is_disabled=shown.get("UnitFileState", "").startswith(("disabled", "masked")),
             )
-        except (KeyError, ValueError):
-            raise ParseError("systemctl show", "expected a unit in a known state", excerpt=block[:80]) from None
     return units
 
 

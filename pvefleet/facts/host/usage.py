@@ -9,11 +9,10 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, expecting
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,10 +76,8 @@ _KEPT_SECONDS = 300
 
 def read_disk_usage(text: str) -> RootDisk:
     """Parse the block and inode counts that ``stat -f`` prints."""
-    try:
+    with expecting("stat -f", "expected block and inode counts", text):
         block_size, blocks, free, available, inodes, free_inodes = map(int, text.split())
-    except ValueError:
-        raise ParseError("stat -f", "expected block and inode counts", excerpt=text[:80]) from None
     used = blocks - free
     return RootDisk(Usage((used + available) * block_size, used * block_size), Usage(inodes, inodes - free_inodes))
 

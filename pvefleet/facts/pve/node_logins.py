@@ -12,7 +12,7 @@ from parsers.errors import ParseError
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source, if_listed, read_generated, read_once
+from pvefleet.facts.sources import Source, expecting, if_listed, read_generated, read_once
 
 MIGRATION, REPLICATION = "migration", "replication"
 _CONFIG = "/etc/pve/datacenter.cfg"
@@ -73,11 +73,9 @@ def _read_addresses(text: str) -> list[str]:
     document = re.search(r"^\[.*", text, re.MULTILINE)
     if document is None:
         return []
-    try:
+    with expecting(_NETWORKS.name, "expected a JSON list of addresses", document[0]):
         entries = [entry for link in json.loads(document[0]) for entry in link.get("addr_info", ())]
         return [str(entry["local"]) for entry in entries if entry.get("family") in ("inet", "inet6")]
-    except (ValueError, KeyError, TypeError, AttributeError):
-        raise ParseError(_NETWORKS.name, "expected a JSON list of addresses", excerpt=document[0][:80]) from None
 
 
 def _read_networks(text: str) -> TransferNetworks:

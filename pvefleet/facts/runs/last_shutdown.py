@@ -5,10 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from parsers.errors import ParseError
 from pvefleet.facts.runs.held_run import FOLDER
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source
+from pvefleet.facts.sources import Source, expecting
 
 MARKER_FILE = f"{FOLDER}/last-shutdown"
 """One line: ``RUN STATE BOOT_ID SECONDS [EARLIER_RUN...]``."""
@@ -69,11 +68,9 @@ def _parse(text: str) -> ShutdownMarker | None:
     if not text.strip():
         return None
     line, _, reason = text.partition("\n")
-    try:
+    with expecting(_NAME, "expected a run, its state, a boot ID and a time", line):
         run, state, boot_id, written, *earlier = line.split()
         return ShutdownMarker(run, StartState(state), boot_id, int(written), tuple(earlier), reason.strip())
-    except ValueError as error:
-        raise ParseError(_NAME, "expected a run, its state, a boot ID and a time", excerpt=line[:80]) from error
 
 
 LAST_SHUTDOWN = section_of(Source(_NAME, _READ, 2, quick=True, inline=True), MARKER_FILE, _parse, notes_only=True)

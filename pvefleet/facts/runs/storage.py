@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-from parsers.errors import ParseError
 from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.pve.database_error import DATABASE_ERROR
 from pvefleet.facts.runs.held_run import FOLDER
 from pvefleet.facts.section import Section
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source
+from pvefleet.facts.sources import Source, expecting
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 
 _MIN_FREE_BYTES = 64 * 2**10
@@ -39,10 +38,8 @@ class RunStorage(StrEnum):
 def _parse(text: str) -> RunStorage:
     if text.strip() == "read-only":
         return RunStorage.READ_ONLY
-    try:
+    with expecting("stat -f", "expected block and inode counts", text):
         block_size, blocks, free, available, inodes, free_inodes = map(int, text.split())
-    except ValueError:
-        raise ParseError("stat -f", "expected block and inode counts", excerpt=text[:80]) from None
     # A file system without a size limit reports no blocks. Root can use reserved blocks, which are not "available".
     if blocks and available * block_size < _MIN_FREE_BYTES and free * block_size < _MAX_RESERVE_BYTES:
         return RunStorage.FULL

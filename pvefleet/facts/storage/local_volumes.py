@@ -12,7 +12,7 @@ from pvefleet.core.storage.types import known_types
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import split_probes, with_probes
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source, if_listed, read_once
+from pvefleet.facts.sources import Source, expecting, if_listed, read_once
 
 LocalVolumes = Mapping[str, Seen[frozenset[str]]]
 """By storage, the last component of each volume's name. Only ZFS, LVM, Btrfs and directory storages are listed."""
@@ -52,10 +52,8 @@ END
 
 def _read_names(text: str) -> frozenset[str]:
     if text.lstrip().startswith("{"):
-        try:
+        with expecting("lvs", "expected a JSON report of logical volumes", text):
             return frozenset(str(row["lv_name"]) for report in json.loads(text)["report"] for row in report["lv"])
-        except (ValueError, KeyError, TypeError):
-            raise ParseError("lvs", "expected a JSON report of logical volumes", excerpt=text[:80]) from None
     return frozenset(line.rpartition("/")[2] for line in text.splitlines())
 
 
