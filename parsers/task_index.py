@@ -13,6 +13,7 @@ Schema::
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from parsers._shape import Info, jc_parser
@@ -96,6 +97,16 @@ def read_upid(text: str) -> Upid:
     if match is None:
         raise Source(NAME, text).error("invalid task ID (UPID)")
     return _upid(match)
+
+
+def in_start_order(listed: Iterable[Task]) -> tuple[Task, ...]:
+    """Return each task of several files once, in the order in which the tasks started."""
+    tasks: dict[str, Task] = {}
+    for task in listed:
+        # A task that has just ended can be in two files, and "active" may still list it as running.
+        if task.endtime is not None or task.upid.text not in tasks:
+            tasks[task.upid.text] = task
+    return tuple(sorted(tasks.values(), key=lambda task: (task.upid.starttime, task.upid.pstart)))
 
 
 def _task(source: Source, number: int, line: str) -> Task:

@@ -86,9 +86,7 @@ def _has_a_failed_start(facts: ClusterFacts) -> bool:
 
 
 def _has_a_failed_backup(facts: ClusterFacts) -> bool:
-    return any(
-        attempt.error for node in facts.nodes if (seen := node.get(BACKUP_TASKS)) for attempt in seen.or_else(())
-    )
+    return any(attempt.error for node in facts.nodes for attempt in node[BACKUP_TASKS].or_else(()))
 
 
 def _has_an_offline_storage(facts: ClusterFacts) -> bool:
@@ -123,16 +121,12 @@ def _may_have_old_volumes(facts: ClusterFacts) -> bool:
 
 def _has_an_ha_node_crashed(facts: ClusterFacts) -> bool:
     """Check for a member of an HA cluster that has booted recently, after another member and without a shutdown."""
-    members = [(node.get(HA), node.machine.or_none) for node in facts.responding_nodes if node.is_known_quorate]
-    if not any(ha and ha.files.or_none and ha.files.value.resources.or_none for ha, _ in members):
+    members = [node for node in facts.responding_nodes if node.is_known_quorate]
+    if not any(files.resources.or_none for node in members if (files := node[HA].files.or_none)):
         return False
-    longest = max((machine.uptime for _, machine in members if machine), default=0.0)
-    return any(
-        machine.uptime < min(RECENT_BOOT_SECONDS, longest - _FENCING_SECONDS)
-        and ha.stopped_all_at < machine.clock - machine.uptime - RECENT_BOOT_SECONDS
-        for ha, machine in members
-        if ha and machine
-    )
+    longest = max((node.machine.value.uptime for node in members if node.machine.is_read), default=0.0)
+    limit = min(RECENT_BOOT_SECONDS, longest - _FENCING_SECONDS)
+    return any(has_crashed_recently(node) and node.machine.value.uptime < limit for node in members)
 
 
 def has_crashed_recently(node: NodeFacts) -> bool:
@@ -155,15 +149,11 @@ def _may_have_lost_a_guest_in_a_crash(facts: ClusterFacts) -> bool:
 
 def _has_a_replicated_guest_in_ha_error(facts: ClusterFacts) -> bool:
     for node in facts.responding_nodes:
-        ha, jobs = node.get(HA), node[REPLICATION].jobs.or_none
-        manager = ha.files.value.manager.or_none if ha and ha.files.or_none else None
-        failed = (
-            {service.sid.partition(":")[2] for service in manager.services if service.state == "error"}
-            if manager
-            else ()
-        )
-        if jobs and any(str(job.guest) in failed for job in jobs.jobs):
-            return True
+        files, jobs = node[HA].files.or_none, node[REPLICATION].jobs.or_none
+        if files and jobs and (manager := files.manager.or_none):
+            failed = {service.sid.partition(":")[2] for service in manager.services if service.state == "error"}
+            if any(str(job.guest) in failed for job in jobs.jobs):
+                return True
     return False
 
 

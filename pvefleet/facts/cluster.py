@@ -178,6 +178,16 @@ class RawFacts:
     is_config_only: bool = False
     saved_copy: SavedCopy = field(default_factory=SavedCopy)
 
+    def with_answers(self, node: str, more: Mapping[str, Answer]) -> RawFacts:
+        """Return the poll with *more* answers of *node*. It is unchanged if that node has not answered before."""
+        outcomes = tuple(
+            replace(outcome, value=outcome.value.with_answers(more))
+            if outcome.node == node and outcome.value
+            else outcome
+            for outcome in self.outcomes
+        )
+        return replace(self, outcomes=outcomes)
+
 
 def assemble(raw_facts: RawFacts) -> ClusterFacts:
     """Parse the answers of a poll into facts. A source without a value gets a problem that says why."""

@@ -6,7 +6,7 @@ was not reached either, if a node's member list is stale, or if a node polls onl
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
 from pvefleet.core.node import Outcome
@@ -19,7 +19,7 @@ from pvefleet.facts.guests import configs as guest_configs
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.host.network import NETWORK
 from pvefleet.facts.section import Section
-from pvefleet.facts.sources import Answer, Source
+from pvefleet.facts.sources import Source
 
 Readings = Sequence[Outcome[NodeReading]]
 Ask = Callable[[Sequence[str], FactsScript], Readings]
@@ -37,11 +37,9 @@ def with_missing_configs(raw_facts: RawFacts, facts: ClusterFacts, ask: Ask) -> 
     if source_node is None:
         return raw_facts
     reading = ask([source_node.name], SCRIPT)[0].value
-    return (
-        raw_facts
-        if reading is None
-        else _with_answers(raw_facts, source_node.name, {_REPLACED_SOURCE: reading.answers.by_name[_ALL]})
-    )
+    if reading is None:
+        return raw_facts
+    return raw_facts.with_answers(source_node.name, {_REPLACED_SOURCE: reading.answers.by_name[_ALL]})
 
 
 def with_sections(raw_facts: RawFacts, sections: Collection[Section], ask: Ask) -> RawFacts:
@@ -76,9 +74,7 @@ def with_black_boxes(raw_facts: RawFacts, facts: ClusterFacts, ask: Ask) -> RawF
     source = black_box.last_seen_source(unresponsive)
     for outcome in ask(agent_nodes, facts_script([], source)):
         if outcome.value is not None:
-            raw_facts = _with_answers(
-                raw_facts, outcome.node, {source.name: outcome.value.answers.by_name[source.name]}
-            )
+            raw_facts = raw_facts.with_answers(outcome.node, {source.name: outcome.value.answers.by_name[source.name]})
     return raw_facts
 
 
@@ -94,27 +90,14 @@ def _with_sources(raw_facts: RawFacts, nodes: Sequence[str], sources: Sequence[S
     for outcome in ask(nodes, facts_script(sources)) if nodes else ():
         if outcome.value is not None:
             answers = outcome.value.answers.by_name
-            more = {source.name: answers[source.name] for source in sources}
-            raw_facts = _with_answers(raw_facts, outcome.node, more)
+            raw_facts = raw_facts.with_answers(outcome.node, {source.name: answers[source.name] for source in sources})
     return raw_facts
-
-
-def _with_answers(raw_facts: RawFacts, node: str, more: Mapping[str, Answer]) -> RawFacts:
-    index = [name for name, _ in raw_facts.nodes].index(node)
-    before = raw_facts.outcomes[index]
-    assert before.value is not None
-    patched = replace(before, value=before.value.with_answers(more))
-    return replace(raw_facts, outcomes=(*raw_facts.outcomes[:index], patched, *raw_facts.outcomes[index + 1 :]))
 
 
 def _node_to_poll(facts: ClusterFacts) -> NodeFacts | None:
     """Return the node to poll, or None if no configuration is missing or no node can supply it."""
-    read = {
-        file.vmid
-        for node in facts.responding_nodes
-        if node[GUEST_CONFIGS].files.or_none
-        for file in node[GUEST_CONFIGS].files.value.files
-    }
+    answers = filter(None, (node[GUEST_CONFIGS].files.or_none for node in facts.responding_nodes))
+    read = {file.vmid for answer in answers for file in answer.files}
 
     def missing(node: NodeFacts) -> int:
         files = node[GUEST_CONFIGS].files.or_none
@@ -122,8 +105,5 @@ def _node_to_poll(facts: ClusterFacts) -> NodeFacts | None:
             return 0
         return sum(guest.vmid not in read for guest in node.guests_owned.value.guests)
 
-    def rank(node: NodeFacts) -> tuple[bool, int]:
-        return node.is_known_quorate, missing(node)
-
-    candidates = [node for node in facts.responding_nodes if missing(node)]
-    return max(candidates, key=rank) if candidates else None
+    candidates = filter(missing, facts.responding_nodes)
+    return max(candidates, key=lambda node: (node.is_known_quorate, missing(node)), default=None)

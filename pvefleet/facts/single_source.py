@@ -20,6 +20,7 @@ def section_of(
     name: str = "",
     notes_only: bool = False,
     is_shared: bool = False,
+    is_deferred: bool = False,
 ) -> ParsedSection[Seen[T]]:
     """Return the section, by default under the name of *source*. *label* is the command or file for messages.
 
@@ -29,4 +30,4 @@ def section_of(
     def parse(answers: PollAnswers) -> Seen[T]:
         return answers.read(source.name, label, answers.alike.cached(parser) if is_shared else parser)
 
-    return ParsedSection(name or source.name, (source,), parse, notes_only=notes_only)
+    return ParsedSection(name or source.name, (source,), parse, notes_only=notes_only, is_deferred=is_deferred)

@@ -43,13 +43,8 @@ def read_history(text: str) -> TaskHistory:
     if extent not in ("rotated", "complete"):
         raise ParseError(_HISTORY, "expected the extent of the task history", excerpt=extent[:80])
     listed = task_index.read(listing)
-    tasks: dict[str, task_index.Task] = {}
-    for task in listed:
-        # A task that has just ended can be in two files, and "active" may still list it as running.
-        if task.endtime is not None or task.upid.text not in tasks:
-            tasks[task.upid.text] = task
     since = (listed[0].endtime or listed[0].upid.starttime) if listed and extent == "rotated" else 0
-    return TaskHistory(since, tuple(sorted(tasks.values(), key=lambda task: (task.upid.starttime, task.upid.pstart))))
+    return TaskHistory(since, task_index.in_start_order(listed))
 
 
 BOOT_RECORDS = section_of(

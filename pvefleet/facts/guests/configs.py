@@ -207,9 +207,9 @@ _MAX_BYTES = 1 << 29
 
 
 def parse_guest_facts(answers: Answers) -> GuestFacts:
-    """Return everything that a node reports about the cluster's guests."""
+    """Return everything that a node reports about the guests. An unparsable file is included with its problem."""
     return GuestFacts(
-        files=files(answers),
+        files=answers.read_archive(_NAME, _FILES, _files),
         pools=answers.read("guest-pools", "/etc/pve/user.cfg", _pools),
         ha=answers.read("guest-ha", "/etc/pve/ha/resources.cfg", ha_resources_cfg.read),
         tasks=tasks(answers),
@@ -219,11 +219,6 @@ def parse_guest_facts(answers: Answers) -> GuestFacts:
 def tasks(answers: Answers) -> Seen[tuple[Task, ...]]:
     """Return the tasks that run on a node."""
     return answers.read("guest-tasks", "/var/log/pve/tasks/active", task_index.read)
-
-
-def files(answers: Answers) -> Seen[ConfigFiles]:
-    """Return the configuration files that a node read. An unparsable file is included with its problem."""
-    return answers.read_archive(_NAME, _FILES, _files)
 
 
 def own_files(answers: Answers, name: str, wanted: str) -> Seen[tuple[OwnFile, ...]]:

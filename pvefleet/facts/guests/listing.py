@@ -214,10 +214,8 @@ class GuestListing(NamedTuple):
     """None in a recording from before this source existed."""
 
 
-GUESTS = ParsedSection(
-    "guests",
-    SOURCES,
-    lambda answers: GuestListing(
-        guests_here(answers), processes(answers), pending_imports.parse_pending_imports(answers)
-    ),
-)
+def _listing(answers: Answers) -> GuestListing:
+    return GuestListing(guests_here(answers), processes(answers), pending_imports.parse_pending_imports(answers))
+
+
+GUESTS = ParsedSection("guests", SOURCES, _listing)

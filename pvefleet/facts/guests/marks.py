@@ -68,14 +68,10 @@ SOURCES = (
 def parse_guest_marks(answers: Answers) -> GuestMarks:
     """Return the locks, snapshots and tasks of a node's own guests."""
     return GuestMarks(
-        guests=_marked(answers),
+        guests=guest_configs.own_files(answers, NAME, MARKED).map(lambda files: tuple(map(_guest, files))),
         tasks=guest_configs.tasks(answers),
         syncing=answers.read("guest-syncs", STATE, _syncing),
     )
-
-
-def _marked(answers: Answers) -> Seen[tuple[MarkedGuest, ...]]:
-    return guest_configs.own_files(answers, NAME, MARKED).map(lambda files: tuple(map(_guest, files)))
 
 
 def _guest(file: guest_configs.OwnFile) -> MarkedGuest:

@@ -245,7 +245,7 @@ def parse_replication(answers: Answers) -> ReplicationFacts:
         running=answers.read("replication-running", "/proc/PID/stat", processes),
         logs=_file(answers, "replication-logs", LOGS, _logs, default=()),
         storages=storages(answers),
-        held=held_snapshots(answers),
+        held=answers.read("replication-held", "zfs list -t snapshot", _held, absent=zfs.ABSENT),
         disks=answers.read("replication-disks", "zfs list", _disks, absent=zfs.ABSENT),
         pool_states=imported_pools(answers).or_none,
     )
@@ -254,11 +254,6 @@ def parse_replication(answers: Answers) -> ReplicationFacts:
 def storages(answers: Answers) -> Seen[tuple[Storage, ...]]:
     """Return the node's copy of storage.cfg."""
     return answers.read("replication-storages", _STORAGES, _storages, exits=(0, _ABSENT))
-
-
-def held_snapshots(answers: Answers) -> Seen[tuple[HeldSnapshot, ...]]:
-    """Return the replication snapshots in the node's pools."""
-    return answers.read("replication-held", "zfs list -t snapshot", _held, absent=zfs.ABSENT)
 
 
 def _file(answers: Answers, name: str, path: str, parser: Callable[[str], T], *, default: T) -> Seen[T]:

@@ -84,22 +84,14 @@ def _parse(text: str) -> tuple[GuestTask, ...]:
         if not all(line.startswith("|") for line in lines):
             raise ParseError(_NAME, "expected the lines of a task log", excerpt=section[:80])
         logs[upid] = [line[2:] for line in lines]
-    tasks: dict[str, task_index.Task] = {}
-    for task in task_index.read(listing.lstrip("\n")):
-        # A task that has just ended can be in both files, and "active" may still list it as running.
-        if task.endtime is not None or task.upid.text not in tasks:
-            tasks[task.upid.text] = task
-    return tuple(
-        GuestTask(
-            type=task.upid.type,
-            vmid=int(task.upid.id) if task.upid.id.isdecimal() else None,
-            ended_at=task.endtime,
-            errors=()
-            if task.status is None or task.succeeded
-            else error_lines(logs.get(task.upid.text, []), task.status),
-        )
-        for task in sorted(tasks.values(), key=lambda task: (task.upid.starttime, task.upid.pstart))
-    )
+    tasks = task_index.in_start_order(task_index.read(listing.lstrip("\n")))
+    return tuple(_guest_task(task, logs.get(task.upid.text, [])) for task in tasks)
+
+
+def _guest_task(task: task_index.Task, log: list[str]) -> GuestTask:
+    vmid = int(task.upid.id) if task.upid.id.isdecimal() else None
+    errors = () if task.status is None or task.succeeded else error_lines(log, task.status)
+    return GuestTask(task.upid.type, vmid, task.endtime, errors)
 
 
 def error_lines(log: list[str], status: str) -> tuple[str, ...]:

@@ -30,13 +30,10 @@ def unsynced_replicas(facts: ClusterFacts) -> list[tuple[int, str]]:
 
 def _synced_replicas(owner: NodeFacts) -> set[tuple[int, str]]:
     """Return the guest and the target of each job that has succeeded since the guest arrived on *owner*."""
-    if not owner.has(REPLICATION):
-        return set()
     jobs = owner[REPLICATION].jobs.value.jobs if owner[REPLICATION].jobs.or_none else ()
     not_reversed = {(job.guest, job.source) for job in jobs if job.target == owner.pve_name}
-    return {
-        (state.guest, state.target) for state in owner[REPLICATION].states.or_else(()) if state.last_sync
-    } - not_reversed
+    synced = {(state.guest, state.target) for state in owner[REPLICATION].states.or_else(()) if state.last_sync}
+    return synced - not_reversed
 
 
 def _guests_with_replicas(node: NodeFacts) -> set[int]:

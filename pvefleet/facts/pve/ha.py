@@ -10,7 +10,7 @@ import hashlib
 import io
 import re
 import tarfile
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import takewhile
@@ -27,7 +27,7 @@ from pvefleet.core import perl_text
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.facts.host.services import STATES_SOURCE, UnitStatus, parse_unit_states
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
-from pvefleet.facts.section import ParsedSection, Section
+from pvefleet.facts.section import ParsedSection, PollAnswers, Section
 from pvefleet.facts.sources import CAN_LIST, PRINT_CLOCK, Answers, Source
 
 
@@ -194,9 +194,9 @@ SOURCES = (
     Source("ha-tasks", _TASKS, 2, quick=True, inline=True),
 )
 _READ_RECOVERIES = "journalctl -q --no-pager -u pve-ha-crm --since=-30days -g 'recover service' -r -o short-unix"
-HISTORY_SOURCES = (Source("ha-journal", f"{_READ_RECOVERIES} -n 5", 4),)
 _RECOVERIES = Source("ha-recoveries", f"{_READ_RECOVERIES} -n 2000", 4)
 
+_ABSENT = ("No such file or directory",)
 _LOOP_FAILURES, _LOOP_SECONDS = 3, 300
 _MIGRATION_TYPES = frozenset({"qmigrate", "vzmigrate"})
 _RECOVERED = re.compile(
@@ -205,19 +205,19 @@ _RECOVERED = re.compile(
 )
 
 
-def parse_ha(answers: Answers, *, history: bool) -> HaFacts:
-    """Return everything that a node reports about HA; past failovers only if *history* is set."""
+def parse_ha(answers: PollAnswers) -> HaFacts:
+    """Return everything that a node reports about HA; past failovers only if HA_HISTORY was requested."""
+    listed = answers.read("ha-tasks", "/var/log/pve/tasks/active", task_index.read, absent=_ABSENT)
+    tasks = listed.or_else(())
     return HaFacts(
         clock=answers.ended,
         files=files(answers),
         watchdog=answers.read("ha-watchdog", "/run/watchdog-mux.active", _watchdog),
         units=parse_unit_states(answers),
-        moving=answers.read(
-            "ha-tasks", "/var/log/pve/tasks/active", _running_migrations, absent=("No such file or directory",)
-        ),
-        failovers=_failovers(answers, "ha-journal") if history else None,
-        failing_migrations=tuple(_failing_migrations(answers)),
-        stopped_all_at=_last_stop_of_all_guests(answers),
+        moving=listed.map(_running_migrations),
+        failovers=_failovers(answers, "ha-journal") if HA_HISTORY in answers.sections else None,
+        failing_migrations=tuple(_failing_migrations(tasks, now=answers.ended)),
+        stopped_all_at=max((task.upid.starttime for task in tasks if task.upid.type == "stopall"), default=0),
     )
 
 
@@ -336,28 +336,22 @@ def _watchdog(text: str) -> Watchdog:
     return Watchdog(state == "armed", driver, module)
 
 
-def _running_migrations(text: str) -> tuple[RunningMigration, ...]:
+def _running_migrations(tasks: Sequence[task_index.Task]) -> tuple[RunningMigration, ...]:
     return tuple(
         RunningMigration(int(task.upid.id), task.upid.starttime)
-        for task in task_index.read(text)
+        for task in tasks
         if task.endtime is None and task.upid.type in _MIGRATION_TYPES and task.upid.id.isdigit()
     )
 
 
-def _last_stop_of_all_guests(answers: Answers) -> int:
-    tasks = answers.read("ha-tasks", "", task_index.read).or_else(())
-    return max((task.upid.starttime for task in tasks if task.upid.type == "stopall"), default=0)
-
-
-def _failing_migrations(answers: Answers) -> Iterator[FailingMigration]:
+def _failing_migrations(tasks: Sequence[task_index.Task], *, now: float) -> Iterator[FailingMigration]:
     by_guest: dict[int, list[task_index.Task]] = {}
-    tasks = answers.read("ha-tasks", "", task_index.read).or_else(())
     for task in sorted(tasks, key=lambda task: -task.upid.starttime):
         if task.endtime is not None and task.upid.type in _MIGRATION_TYPES and task.upid.id.isdigit():
             by_guest.setdefault(int(task.upid.id), []).append(task)
     for vmid, newest_first in sorted(by_guest.items()):
         failed = list(takewhile(lambda task: not task.succeeded, newest_first))
-        if len(failed) >= _LOOP_FAILURES and answers.ended - (failed[0].endtime or 0) <= _LOOP_SECONDS:
+        if len(failed) >= _LOOP_FAILURES and now - (failed[0].endtime or 0) <= _LOOP_SECONDS:
             yield FailingMigration(vmid, len(failed), failed[0].upid.text)
 
 
@@ -379,7 +373,7 @@ HA_RECOVERIES = ParsedSection(
     _RECOVERIES.name, (_RECOVERIES,), lambda answers: _failovers(answers, _RECOVERIES.name), notes_only=True
 )
 """The recoveries of the last 30 days in the journal of the node's CRM."""
-HA_HISTORY = Section("ha-history", HISTORY_SOURCES)
+HA_HISTORY = Section("ha-history", (Source("ha-journal", f"{_READ_RECOVERIES} -n 5", 4),))
 """Adds the recent failovers from each CRM's journal to HA. It has no effect without HA."""
-HA = ParsedSection("ha", SOURCES, lambda answers: parse_ha(answers, history=HA_HISTORY in answers.sections))
+HA = ParsedSection("ha", SOURCES, parse_ha)
 """HA resources, rules and groups, the state of the CRM and of every LRM, and the watchdog's marker files."""

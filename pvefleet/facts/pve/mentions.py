@@ -49,14 +49,19 @@ SOURCES = (
 )
 
 
-def parse_mentions(answers: Answers) -> Seen[Mentions]:
-    """Return the references to nodes in this node's copy of the cluster configuration."""
-    return answers.read("mentions", "/etc/pve", _mentions)
+class NodeMentions(NamedTuple):
+    """Every line of the cluster's configuration that names a node, and this node's Ceph services: ``osd/ceph-3``."""
+
+    references: Seen[Mentions]
+    ceph_services: Seen[tuple[str, ...]]
 
 
-def ceph_services(answers: Answers) -> Seen[tuple[str, ...]]:
-    """Return Ceph's services on the node, such as ``osd/ceph-3``."""
-    return answers.read("ceph-services", "/var/lib/ceph", lambda text: tuple(text.split()))
+def parse_mentions(answers: Answers) -> NodeMentions:
+    """Return the references to nodes in this node's copy of the cluster configuration, and its Ceph services."""
+    return NodeMentions(
+        references=answers.read("mentions", "/etc/pve", _mentions),
+        ceph_services=answers.read("ceph-services", "/var/lib/ceph", lambda text: tuple(text.split())),
+    )
 
 
 def _mentions(text: str) -> Mentions:
@@ -73,13 +78,4 @@ def _mentions(text: str) -> Mentions:
     return Mentions(tuple(folders), tuple(lines))
 
 
-class NodeMentions(NamedTuple):
-    """Every line of the cluster's configuration that names a node, and the Ceph services on this node."""
-
-    references: Seen[Mentions]
-    ceph_services: Seen[tuple[str, ...]]
-
-
-MENTIONS = ParsedSection(
-    "mentions", SOURCES, lambda answers: NodeMentions(parse_mentions(answers), ceph_services(answers))
-)
+MENTIONS = ParsedSection("mentions", SOURCES, parse_mentions)

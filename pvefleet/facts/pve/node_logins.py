@@ -10,7 +10,6 @@ from ipaddress import ip_address, ip_network
 
 from parsers.errors import ParseError
 from pvefleet.core.node_runtime.scripts import shell_script
-from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.single_source import section_of
 from pvefleet.facts.sources import Source, expecting, if_listed, read_generated, read_once
 
@@ -103,11 +102,5 @@ def _read_logins(text: str) -> tuple[NodeLogin, ...]:
 
 
 TRANSFER_NETWORKS = section_of(_NETWORKS, "the migration network", _read_networks, notes_only=True)
-NODE_LOGINS = ParsedSection(
-    "node-logins",
-    (_LOGINS,),
-    lambda answers: answers.read(_LOGINS.name, "the SSH logins to the other nodes", _read_logins),
-    notes_only=True,
-    is_deferred=True,
-)
+NODE_LOGINS = section_of(_LOGINS, "the SSH logins to the other nodes", _read_logins, notes_only=True, is_deferred=True)
 """Every node logs in to every other node, so only plans and diagnoses read this section."""

@@ -7,8 +7,7 @@ import zipfile
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 
-from pvefleet.core.node import Outcome
-from pvefleet.facts.cluster import NodeReading, RawFacts
+from pvefleet.facts.cluster import RawFacts
 from pvefleet.facts.replay import recording
 from pvefleet.facts.section import Section
 from pvefleet.facts.sources import Answers
@@ -28,19 +27,14 @@ class MemoryRecording:
 
     def add_advice_sections(self, sections: Collection[Section], answers: Mapping[str, Answers]) -> None:
         """Add the *answers* of a further round trip, by node, to the poll."""
-
-        def completed(outcome: Outcome[NodeReading]) -> Outcome[NodeReading]:
-            if outcome.value is None or outcome.node not in answers:
-                return outcome
-            return replace(outcome, value=outcome.value.with_answers(answers[outcome.node].by_name))
-
         assert self.poll is not None
+        for node, more in answers.items():
+            self.poll = self.poll.with_answers(node, more.by_name)
         added = frozenset(sections) - self.poll.sections
         self.poll = replace(
             self.poll,
             sections=self.poll.sections | added,
             advice_sections=(self.poll.advice_sections or frozenset()) | added,
-            outcomes=tuple(map(completed, self.poll.outcomes)),
         )
 
     def as_folder(self) -> zipfile.Path | None:

@@ -207,7 +207,7 @@ def test_all_nodes_source_reads_every_guest_config_on_any_node(host: FakeNode) -
     answers = host.answers(guest_configs.ALL_NODES_SOURCE)
     moved = Answers({"guest-configs": answers.by_name["guest-configs-all"]}, 0.0, 0.0)
 
-    found = guest_configs.files(moved).value
+    found = guest_configs.parse_guest_facts(moved).files.value
     assert found is not None
     assert guest_rows(found) == ALL_GUESTS
 
@@ -267,7 +267,7 @@ def test_truncated_archive_of_guest_configs_is_reported_as_unparsable(host: Fake
     complete = answers.by_name["guest-configs"]
     broken = Answers({"guest-configs": replace(complete, stdout=complete.stdout[:-cut])}, 0.0, 0.0)
 
-    assert guest_configs.files(broken).kind is ProblemKind.NOT_UNDERSTOOD
+    assert guest_configs.parse_guest_facts(broken).files.kind is ProblemKind.NOT_UNDERSTOOD
 
 
 def test_guest_facts_include_pools_and_ha_resources(host: FakeNode) -> None:

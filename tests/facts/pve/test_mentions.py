@@ -35,7 +35,7 @@ def read_mentions(pve: Path) -> Mentions:
     shell = mentions.SOURCES[0].shell.replace("/etc/pve", str(pve))
     result = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=HANG_TIMEOUT_SECONDS, check=False)
     assert KEY.encode() not in result.stdout
-    parsed = mentions.parse_mentions(answers("mentions", result.returncode, result.stdout))
+    parsed = mentions.parse_mentions(answers("mentions", result.returncode, result.stdout)).references
     assert parsed.or_none is not None, parsed.problem
     return parsed.value
 
@@ -102,13 +102,12 @@ def test_cluster_with_only_corosync_conf_has_no_node_mentions(pve: Path) -> None
 
 
 def test_unexpected_line_in_the_mentions_output_is_reported_as_unparsable() -> None:
-    assert (
-        mentions.parse_mentions(answers("mentions", 0, b"folder pve01\nwhatever\n")).kind is ProblemKind.NOT_UNDERSTOOD
-    )
+    parsed = mentions.parse_mentions(answers("mentions", 0, b"folder pve01\nwhatever\n"))
+
+    assert parsed.references.kind is ProblemKind.NOT_UNDERSTOOD
 
 
 def test_ceph_services_of_a_node_are_parsed_from_their_data_directories() -> None:
-    assert mentions.ceph_services(answers("ceph-services", 0, b"mon/ceph-pve04\nosd/ceph-3\n")).value == (
-        "mon/ceph-pve04",
-        "osd/ceph-3",
-    )
+    parsed = mentions.parse_mentions(answers("ceph-services", 0, b"mon/ceph-pve04\nosd/ceph-3\n"))
+
+    assert parsed.ceph_services.value == ("mon/ceph-pve04", "osd/ceph-3")

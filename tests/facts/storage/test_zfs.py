@@ -59,9 +59,9 @@ class FakeNode:
 
     def held(self) -> Seen[tuple[HeldSnapshot, ...]]:
         """Return the replication snapshots, as the replication section reads them."""
-        return replication.held_snapshots(
+        return replication.parse_replication(
             self.answers(source for source in replication.SOURCES if source.name == "replication-held")
-        )
+        ).held
 
 
 @pytest.fixture
@@ -150,7 +150,7 @@ def test_zfs_snapshot_listing_that_fails_midway_is_reported_as_a_failure(node: F
 def test_zfs_snapshot_line_without_a_snapshot_name_is_quoted_in_the_parse_problem() -> None:
     answers = Answers({"replication-held": Answer(0, b"rpool/data/vm-100-disk-0\n", b"")}, 0.0, 0.0)
 
-    problem = replication.held_snapshots(answers).problem
+    problem = replication.parse_replication(answers).held.problem
 
     assert problem is not None
     assert "expected a snapshot name: 'rpool/data/vm-100-disk-0'" in problem.message
