@@ -43,11 +43,13 @@ class Problem:
     """Why a source has no value: the kind of problem, and a one-line message from the node or the parser.
 
     *was_polled* is False if the command did not request the source, or if the node did not respond at all.
+    *is_program_missing* tells a command that is not installed from one that reports something else as ``ABSENT``.
     """
 
     kind: ProblemKind
     message: str
     was_polled: bool = field(default=True, compare=False, repr=False)
+    is_program_missing: bool = field(default=False, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

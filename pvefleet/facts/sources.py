@@ -360,7 +360,7 @@ class Answers:
             is_absent = answer.exit == _NOT_FOUND or any(text in stderr for text in absent)
             kind = ProblemKind.ABSENT if is_absent else ProblemKind.FAILED
             message = stderr.splitlines()[0] if stderr else f"{source} exited with status {answer.exit}"
-            return Seen(source, problem=Problem(kind, message))
+            return Seen(source, problem=Problem(kind, message, is_program_missing=answer.exit == _NOT_FOUND))
         try:
             return Seen(source, parser(answer.stdout.decode("utf-8", "replace")))
         except ParseError as error:

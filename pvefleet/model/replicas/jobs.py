@@ -251,7 +251,7 @@ def _owner(node: NodeFacts, members: Membership, names: NodeNames) -> Owner | No
 def has_no_zfs(seen: Seen[Any]) -> bool:
     """Return whether a node reports that it has no ZFS, and thus no ZFS disks. A missing program proves nothing."""
     problem = seen.problem
-    return problem is not None and problem.kind is ProblemKind.ABSENT and "not found" not in problem.message
+    return problem is not None and problem.kind is ProblemKind.ABSENT and not problem.is_program_missing
 
 
 def _by_dataset(held: tuple[HeldSnapshot, ...]) -> Mapping[str, frozenset[str]]:
