@@ -32,6 +32,7 @@ class Volume:
         excluded: the option has ``replicate=0``.
         size: the size in the option, such as ``32G``; empty if there is none.
         missing_storage: the volume's storage, if storage.cfg does not define it.
+        snapshot: the snapshot that refers to the volume; empty if the configuration itself does.
     """
 
     key: str
@@ -40,12 +41,7 @@ class Volume:
     excluded: bool
     size: str = ""
     missing_storage: str = ""
-
-    @property
-    def snapshot(self) -> str:
-        """The snapshot that refers to the volume; empty if the configuration itself does."""
-        place = self.key.partition(" of ")[2]
-        return "" if place == _PENDING else place
+    snapshot: str = ""
 
 
 def replication_time_of(snapshot: str) -> int | None:
@@ -72,6 +68,8 @@ def replicated_volumes(vmid: int, conf: GuestConf, storages: Mapping[str, Storag
         volume = _replicated(f"{key} of {place}" if place else key, value, storages)
         if volume is None or not (volume.missing_storage or _is_own(vmid, volume.name)):
             continue
+        if place not in ("", _PENDING):
+            volume = replace(volume, snapshot=place)
         in_force.update(() if place else (volume.name,))
         before = found.setdefault(volume.name, volume)
         if before.excluded and not volume.excluded:
