@@ -97,7 +97,6 @@ def link_count(facts: ClusterFacts) -> int:
 
 def all_run_same_config(facts: ClusterFacts) -> Verdict:
     """Check that both copies of corosync.conf are identical on all nodes, and that every corosync runs that version."""
-    digests: dict[str, str] = {}
     versions: dict[str, int | None] = {}
     for node in facts.nodes:
         local_file, cluster_file, cmap = node.conf_running_file.value, node.conf_cluster_file.value, node.cmap.value
@@ -107,8 +106,8 @@ def all_run_same_config(facts: ClusterFacts) -> Verdict:
         if running != local_file.conf.config_version:
             written = local_file.conf.config_version
             return unmet(f"corosync on {node.name} runs config version {running}, but corosync.conf has {written}")
-        digests[node.name], versions[node.name] = local_file.digest, running
-    if len(set(digests.values())) == 1:
+        versions[node.name] = running
+    if len({node.conf_running_file.value.digest for node in facts.nodes}) == 1:
         return MET
     details = ", ".join(f"version {version} on {name}" for name, version in versions.items())
     return unmet(f"corosync.conf differs between nodes: {details}")
@@ -122,11 +121,10 @@ def all_configs_valid(facts: ClusterFacts) -> Verdict:
 
 def is_config_valid(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that corosync on *node* would start with its current corosync.conf."""
-    node_facts = facts.find_node(node)
-    seen = node_facts[COROSYNC_START].conf_test if node_facts and node_facts.has(COROSYNC_START) else None
-    test = seen.or_none if seen else None
+    start = facts.node(node).get(COROSYNC_START)
+    test = start.conf_test.or_none if start else None
     if test is None:
-        reason = f": {seen.problem.message}" if seen and seen.problem else ""
+        reason = f": {start.conf_test.problem.message}" if start and start.conf_test.problem else ""
         return unmet(f"could not validate corosync.conf on {node} with corosync -t{reason}")
     return MET if test.valid else failed_permanently(f"corosync on {node} would fail to restart: {test.error}")
 
@@ -180,11 +178,9 @@ def has_corosync_restarted(facts: ClusterFacts, *, node: str, since: str) -> Ver
 def corosync_start_id(facts: ClusterFacts, node: str) -> Seen[str]:
     """Return an ID of the corosync process on *node*, made of boot ID and start tick."""
     machine, started = facts.node(node).machine, facts.node(node)[COROSYNC].started
-    return (
-        machine.map(lambda found: found.boot_id)
-        if machine.problem
-        else started.map(lambda tick: f"{machine.value.boot_id} {tick}")
-    )
+    if machine.problem:
+        return machine.map(lambda found: found.boot_id)
+    return started.map(lambda tick: f"{machine.value.boot_id} {tick}")
 
 
 def is_pmxcfs_writable(facts: ClusterFacts, *, node: str) -> Verdict:
@@ -230,7 +226,7 @@ def is_ha_settled(facts: ClusterFacts, *, except_nodes: Collection[str] = ()) ->
             return unmet(f"the HA LRM on {lrm.name} has lost its agent lock")
         if lrm.status is not None and lrm.age is None:
             return unmet(f"the time of the last status update by the HA LRM on {lrm.name} is unknown")
-        if lrm.status is not None and lrm.age is not None and lrm.age > HA_FRESH_SECONDS:
+        if lrm.age is not None and lrm.age > HA_FRESH_SECONDS:
             return unmet(f"the HA LRM on {lrm.name} has not updated its status for {lrm.age:.0f} s")
         if lrm.age is not None and lrm.age < -DRIFT_SECONDS:
             return unmet(f"the HA LRM status of {lrm.name} has a future timestamp: the node's clock was set back")

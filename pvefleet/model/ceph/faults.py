@@ -28,6 +28,7 @@ _DAMAGED = ("PG_DAMAGED", "OSD_SCRUB_ERRORS")
 _INACTIVE_STATES = frozenset({"down", "incomplete", "peered", "stale"})
 """Other inactive states, such as ``peering``, normally last seconds. They count once Ceph's health check fails."""
 _NODE_IS_DOWN = (pvefleet_step("Bring the node back, or follow the runbook", TaskCall("runbook.show ceph-dead-host")),)
+_FIND_MONITOR = (native_step("Find the missing monitor, on any node", "ceph health detail", node=""),)
 _ROTATE_KEYS = (
     remark("The cephx keys have an insecure type. After their rotation, download a new cluster.backup"),
     native_step(
@@ -112,11 +113,10 @@ def down_monitors(facts: ClusterFacts, status: CephStatus) -> dict[str, str]:
     """Return the monitors on responding nodes that are out of quorum, each with its node."""
     if len(status.quorum_names) >= status.monitors:
         return {}
-    daemons = {node: ceph_health.ceph_daemons_of(facts, node) for node in ceph_health.monitor_nodes(facts)}
     return {
         monitor: node
-        for node, node_daemons in daemons.items()
-        for monitor in (node_daemons.monitors if node_daemons else ())
+        for node in ceph_health.monitor_nodes(facts)
+        for monitor in facts.node(node)[CEPH].daemons.value.monitors
         if monitor not in status.quorum_names
     }
 
@@ -156,7 +156,8 @@ def _osd_findings(
         if node in offline or (offline and not node):
             by_node.setdefault(node or _offline_subject(facts), []).append(f"osd.{osd}")
         else:
-            yield ceph.OSD_DOWN.finding(str(osd), _describe_down_osd(osd, node), effects)
+            message = f"osd.{osd} on {node} is down" if node else f"osd.{osd} is down"
+            yield ceph.OSD_DOWN.finding(str(osd), message, effects)
     for subject, osds in by_node.items():
         names = subject if subject in offline else ", ".join(offline)
         message = f"Ceph OSDs are down ({ceph_health.abbreviated_list(osds)}), and {names} did not respond"
@@ -171,11 +172,7 @@ def _monitor_findings(facts: ClusterFacts, status: CephStatus) -> Iterator[Findi
         message = f"the Ceph monitor on {node} is down"
         yield ceph.MONITOR_DOWN.finding(node, message, [quorum], unit=f"ceph-mon@{monitor}")
     if len(status.quorum_names) + len(down) < status.monitors:
-        fix = (
-            _NODE_IS_DOWN
-            if _offline_nodes(facts)
-            else (native_step("Find the missing monitor, on any node", "ceph health detail", node=""),)
-        )
+        fix = _NODE_IS_DOWN if _offline_nodes(facts) else _FIND_MONITOR
         yield ceph.MONITOR_DOWN.finding(_offline_subject(facts), quorum, fix=fix)
 
 
@@ -193,10 +190,6 @@ def _inactive_finding(facts: ClusterFacts, status: CephStatus, down: dict[int, s
         by_node.setdefault(node or "an unknown node", []).append(f"osd.{osd}")
     causes = [f"down on {node}: {ceph_health.abbreviated_list(osds)}" for node, osds in by_node.items()]
     return ceph.PGS_INACTIVE.finding(_cluster(facts), "some Ceph data is unavailable", [*evidence, *causes])
-
-
-def _describe_down_osd(osd: int, node: str) -> str:
-    return f"osd.{osd} on {node} is down" if node else f"osd.{osd} is down"
 
 
 def _summaries(status: CephStatus, names: Collection[str]) -> list[str]:

@@ -5,7 +5,7 @@ HEALTH_OK is not required: ``noout`` alone prevents it, as do many warnings that
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import Any, TypeVar
 
 from parsers.ceph_osd_dump import OsdDump
@@ -42,7 +42,7 @@ def osd_hosts(facts: ClusterFacts) -> dict[int, str]:
     The directory is empty if the disk was dead at boot. A CRUSH host that is no known node keeps its own name.
     """
     names = node_names(facts)
-    tree = _first_answer(ceph.hosts for ceph in _queried_ceph_facts(facts)).or_else(())
+    tree = _first_answer(facts, lambda ceph: ceph.hosts).or_else(())
     hosts = {osd: names.in_inventory(host.name) for host in tree for osd in host.osds}
     for node in facts.responding_nodes:
         if node_daemons := ceph_daemons_of(facts, node.name):
@@ -165,7 +165,7 @@ def is_noout_set(facts: ClusterFacts) -> Verdict:
 
 def is_own_noout_cleared(facts: ClusterFacts) -> Verdict:
     """Check that no pvefleet run has left ``noout`` set. A flag that was set outside pvefleet is ignored."""
-    set_by = _first_answer(ceph.noout_by for ceph in _queried_ceph_facts(facts))
+    set_by = _first_answer(facts, lambda ceph: ceph.noout_by)
     if not set_by.is_read:
         return _all_answered(set_by)
     return unmet(f"the Ceph noout flag is still set (set by {set_by.value})") if set_by.value else MET
@@ -175,25 +175,19 @@ def noout_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding if a pvefleet run has left ``noout`` set, unless a run is still open and will unset it."""
     if any(node[RUNS].or_none for node in facts.responding_nodes):
         return
-    set_by = _first_answer(ceph.noout_by for ceph in _queried_ceph_facts(facts)).or_none
+    set_by = _first_answer(facts, lambda ceph: ceph.noout_by).or_none
     if set_by and is_noout_set(facts).met:
         yield NOOUT_STILL_SET.finding(monitor_nodes(facts)[0], f"the Ceph noout flag is still set (set by {set_by})")
 
 
-def _queried_ceph_facts(facts: ClusterFacts) -> Iterator[CephFacts]:
-    return (node[CEPH] for node in facts.responding_nodes if node.has(CEPH) and node[CEPH].status)
-
-
 def status_and_osd_map(facts: ClusterFacts) -> tuple[Seen[CephStatus], Seen[OsdDump]]:
     """Return the Ceph status and OSD map from any node that has them. All monitors in quorum report the same."""
-    return _first_answer(ceph.status for ceph in _queried_ceph_facts(facts)), _first_answer(
-        ceph.osds for ceph in _queried_ceph_facts(facts)
-    )
+    return _first_answer(facts, lambda ceph: ceph.status), _first_answer(facts, lambda ceph: ceph.osds)
 
 
-def _first_answer(observations: Iterator[Seen[T] | None]) -> Seen[T]:
-    """Return the first observation that has a value, or else the first one, whose problem explains why none has."""
-    present = [seen for seen in observations if seen is not None]
+def _first_answer(facts: ClusterFacts, query: Callable[[CephFacts], Seen[T] | None]) -> Seen[T]:
+    """Return the first monitor's answer that has a value, or else the first one, whose problem explains the lack."""
+    present = [seen for node in facts.responding_nodes if node.has(CEPH) and (seen := query(node[CEPH]))]
     return next((seen for seen in present if seen.is_read), present[0] if present else Seen("ceph"))
 
 

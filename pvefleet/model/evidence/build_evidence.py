@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
+from parsers.corosync_cfgtool_s import CONNECTED
 from parsers.lrm_status import LrmStatus
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.evidence import (
@@ -30,7 +31,6 @@ from pvefleet.model.nodes.unreachable import HOST_RESPONDED_REASONS, SSH_RESPOND
 from pvefleet.model.quorum.departure import seconds_without_quorum
 
 _SSH_PORT = 22
-_CONNECTED = "connected"
 _MEMBER = ((ProbeMethod.MEMBER, ""),)
 _DEVICE = -1
 """A pseudo node id for the QDevice among the voters."""
@@ -42,6 +42,8 @@ _MINORITY_OPTIONS = ("two_node", "auto_tie_breaker", "last_man_standing", "allow
 
 _SILENT = frozenset({UnreachableReason.TIMEOUT, UnreachableReason.NO_ROUTE})
 _THROUGH_PEERS = "connects only through other nodes, so its probes do not count"
+_WITHOUT_LINK = "has no corosync link to any other node, so its probes do not count"
+_NO_DIRECT_PEER = "reached no other node directly, so its probes do not count"
 _BEHIND_PROXY = "connects through a ProxyJump or ProxyCommand, which may itself have failed, so its probes do not count"
 
 
@@ -159,9 +161,7 @@ def _local_vantage(target: Suspect, peers: Sequence[NodeFacts]) -> Vantage:
     if same := next((peer.name for peer in peers if peer.via == VIA_LOCAL), ""):
         return Vantage(WORKSTATION, paths, f"same host as {same}, so it is counted only once")
     reached_peer = any(" via " not in peer.via for peer in peers)
-    return Vantage(
-        WORKSTATION, paths, "" if reached_peer else "reached no other node directly, so its probes do not count"
-    )
+    return Vantage(WORKSTATION, paths, "" if reached_peer else _NO_DIRECT_PEER)
 
 
 def _behind_gateway(entry: NodeEntry, peers: Sequence[NodeFacts]) -> Vantage:
@@ -178,14 +178,9 @@ def _from_peer(target: Suspect, peer: NodeFacts, peers: Sequence[NodeFacts], kno
     others = {member.nodeid for node in peers if node.name != peer.name and (member := known.by_name(node.name))}
     status = peer.links.or_none
     has_link = status is not None and any(
-        link_peer.nodeid in others and link_peer.state == _CONNECTED
-        for link in status.links
-        for link_peer in link.peers
+        link_peer.nodeid in others and link_peer.state == CONNECTED for link in status.links for link_peer in link.peers
     )
-    unreliable_reason = (
-        "has no corosync link to any other node, so its probes do not count" if others and not has_link else ""
-    )
-    return Vantage(peer.name, paths, unreliable_reason)
+    return Vantage(peer.name, paths, _WITHOUT_LINK if others and not has_link else "")
 
 
 def _login(entry: NodeEntry, facts: ClusterFacts) -> Iterator[ProbeResult]:
@@ -214,28 +209,22 @@ def _corosync(entry: NodeEntry, peer: NodeFacts, known: Membership) -> Iterator[
         return
     quorum, links, reach = peer.quorum.or_none, peer.links.or_none, peer.reach.or_none if peer.reach else None
     if quorum is None:
-        yield ProbeResult(
-            peer.name, ProbeMethod.MEMBER, "", ProbeSign.UNKNOWN, f"{peer.quorum.source} could not be read"
-        )
+        sign, why = ProbeSign.UNKNOWN, f"{peer.quorum.source} could not be read"
+    elif any(member.nodeid == suspect_peer.nodeid for member in quorum.members):
+        sign, why = ProbeSign.ALIVE, "corosync member"
     else:
-        member = any(listed.nodeid == suspect_peer.nodeid for listed in quorum.members)
-        sign, why = (ProbeSign.ALIVE, "corosync member") if member else (ProbeSign.SILENT, "not a corosync member")
-        yield ProbeResult(peer.name, ProbeMethod.MEMBER, "", sign, why)
+        sign, why = ProbeSign.SILENT, "not a corosync member"
+    yield ProbeResult(peer.name, ProbeMethod.MEMBER, "", sign, why)
     for link in links.links if links else ():
         for link_peer in link.peers:
             if link_peer.nodeid == suspect_peer.nodeid:
-                sign = ProbeSign.ALIVE if link_peer.state == _CONNECTED else ProbeSign.SILENT
+                sign = ProbeSign.ALIVE if link_peer.state == CONNECTED else ProbeSign.SILENT
                 yield ProbeResult(peer.name, ProbeMethod.LINK, str(link.number), sign, link_peer.state)
     for other in reach.peers if reach else ():
         for peer_link in other.links:
             if other.nodeid == suspect_peer.nodeid and peer_link.connected:
-                yield ProbeResult(
-                    peer.name,
-                    ProbeMethod.LINK,
-                    str(peer_link.number),
-                    ProbeSign.ALIVE,
-                    f"connected to {peer_link.target}",
-                )
+                why = f"connected to {peer_link.target}"
+                yield ProbeResult(peer.name, ProbeMethod.LINK, str(peer_link.number), ProbeSign.ALIVE, why)
 
 
 def _pmxcfs(entry: NodeEntry, peer: NodeFacts) -> Iterator[ProbeResult]:

@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from parsers.guest_conf import GuestConf
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS, ConfigFile
-from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.listing import GUESTS, LocalGuests
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.guests.tasks import CONSOLE_TASKS
 from pvefleet.facts.observation import Seen
@@ -61,16 +61,11 @@ class _ConfigCopy:
 def guest_inventory(facts: ClusterFacts) -> GuestInventory:
     """Return each guest once, and the disputes between the nodes."""
     members, strangers = membership(facts), hosts_outside_cluster(facts)
-    cluster = _Resolver(
-        facts, [node for node in facts.responding_nodes if node.name not in strangers], members
-    ).inventory()
+    inside = [node for node in facts.responding_nodes if node.name not in strangers]
+    cluster = _Resolver(facts, inside, members).inventory()
     if not strangers:
         return cluster
-    found = {
-        node.name: _standalone_inventory(facts, node, strangers[node.name])
-        for node in facts.responding_nodes
-        if node.name in strangers
-    }
+    found = {name: _standalone_inventory(facts, facts.node(name), standing) for name, standing in strangers.items()}
     if not members.peers:
         return merge_standalone_nodes(found, strangers)
     running = {node.name: _vmids_with_process(node) for node in facts.responding_nodes}
@@ -156,10 +151,8 @@ class _Resolver:
                 for file in files.files:
                     copy = _ConfigCopy(node.name, names.in_inventory(file.node), file)
                     self._copies.setdefault(file.vmid, []).append(copy)
-        self._states = {node.name: _listed(node) for node in self._nodes if node[GUESTS].listed.or_none}
-        self._processes = {
-            node.name: node[GUESTS].processes.value for node in self._nodes if node[GUESTS].processes.or_none
-        }
+        self._states = {node.name: _listed(here) for node in self._nodes if (here := node[GUESTS].listed.or_none)}
+        self._processes = {node.name: found for node in self._nodes if (found := node[GUESTS].processes.or_none)}
         self._tasks = RunningTasks({node.name: running_tasks(node) for node in self._nodes if node.has(GUEST_CONFIGS)})
         guest_facts = [node[GUEST_CONFIGS] for node in self._nodes if node.has(GUEST_CONFIGS)]
         self._pools = next((node_guests.pools.value for node_guests in guest_facts if node_guests.pools.is_read), None)
@@ -295,10 +288,7 @@ class _Resolver:
         return len(names) == 1 and names[0] in self._states and vmid not in self._states[names[0]]
 
 
-def _listed(node: NodeFacts) -> dict[int, tuple[str, str, str]]:
+def _listed(here: LocalGuests) -> dict[int, tuple[str, str, str]]:
     """Return the type, state and name of each guest whose configuration is on the node."""
-    here = node[GUESTS].listed.or_none
-    if here is None:
-        return {}
     rows = {vm.vmid: ("qemu", vm.status, vm.name) for vm in here.vms}
     return rows | {ct.vmid: ("lxc", ct.status, ct.name) for ct in here.containers}

@@ -53,11 +53,8 @@ def owed_guests(cluster: Cluster) -> Seen[Mapping[int, HeldGuest | OwedStart]]:
 @cached_per_facts
 def held_guests(cluster: Cluster) -> Seen[Mapping[int, HeldGuest]]:
     """Return the held guests by VMID."""
-    recorded = authoritative_record(cluster, lambda node: node.held_guests)
-    if not recorded.or_none:
-        return recorded
-    ended = ended_holds(cluster)
-    return recorded.with_value({vmid: hold for vmid, hold in recorded.value.items() if vmid not in ended})
+    recorded, ended = authoritative_record(cluster, lambda node: node.held_guests), ended_holds(cluster)
+    return recorded.map(lambda holds: {vmid: hold for vmid, hold in holds.items() if vmid not in ended})
 
 
 @cached_per_facts
@@ -70,29 +67,18 @@ def ended_holds(cluster: Cluster) -> Mapping[int, HeldGuest]:
 def recorded_starts(cluster: Cluster) -> Seen[Mapping[int, OwedStart]]:
     """Return the record of starts, including the starts that are no longer owed."""
     record = authoritative_record(cluster, lambda node: node.owed_starts)
-    if not record.is_read:
-        return record
-    return record.with_value({vmid: start for vmid, start in record.value.items() if start.is_start})
+    return record.map(lambda entries: {vmid: entry for vmid, entry in entries.items() if entry.is_start})
 
 
 @cached_per_facts
 def owed_starts(cluster: Cluster) -> Seen[Mapping[int, OwedStart]]:
     """Return the guests that should be running and are not known to have run since."""
     recorded = recorded_starts(cluster)
-    if not recorded.or_none:
-        return recorded
-    return recorded.with_value(
-        {
-            vmid: start
-            for vmid, start in recorded.value.items()
-            if not (
-                _is_gone(cluster, start)
-                or _has_run(cluster, start)
-                or _stays_off(cluster, start)
-                or _is_past(cluster, start)
-            )
-        }
-    )
+    return recorded.map(lambda starts: {vmid: start for vmid, start in starts.items() if not _is_over(cluster, start)})
+
+
+def _is_over(cluster: Cluster, start: OwedStart) -> bool:
+    return any(has_ended(cluster, start) for has_ended in (_is_gone, _has_run, _stays_off, _is_past))
 
 
 @cached_per_facts

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
-from typing import NamedTuple, cast
+from typing import NamedTuple
 
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import Seen
@@ -44,10 +44,8 @@ def owners_in(guests: GuestList) -> dict[int, str]:
 def guest_list_of(facts: ClusterFacts, node: str) -> Seen[GuestList]:
     """Return the list that *node* itself has, whether or not it is in the cluster."""
     seen, names = facts.node(node).guests_owned, node_names(facts)
-    if not seen.is_read:
-        return cast("Seen[GuestList]", seen)
     place = cache(lambda pve_name, kind: Place(names.in_inventory(pve_name), kind))
-    return Seen(seen.source, {guest.vmid: place(guest.node, guest.type) for guest in seen.value.guests})
+    return seen.map(lambda listed: {guest.vmid: place(guest.node, guest.type) for guest in listed.guests})
 
 
 @cached_per_facts

@@ -53,8 +53,7 @@ def moves_when_armed(ha: HaModel) -> frozenset[HaMove]:
     if not ha.resources.or_none:
         return frozenset()
     constraints = placement_constraints(ha)
-    online = ha.nodes if not ha.available_nodes.is_read else ha.available_nodes.value
-    due = _moves(ha, constraints, online, is_due=True)
+    due = _moves(ha, constraints, ha.available_nodes.or_else(ha.nodes), is_due=True)
     later = _moves(ha, constraints, ha.nodes, is_due=False)
     return frozenset((*due, *later, *_queued_moves(ha, constraints)))
 

@@ -78,8 +78,5 @@ def resolve_rules(
         # An old CRM does not support rules. A new CRM converts groups into rules when it reads them.
         return all_rules, {}, {rule.key: {} for rule in all_rules if rule.kind is RuleKind.GROUP}
     dropped = find_rule_conflicts(all_rules, view.node_states or None)
-    return (
-        all_rules,
-        dropped,
-        companions_of_rules([rule for rule in all_rules if not rule.disabled and rule.key not in dropped]),
-    )
+    active = [rule for rule in all_rules if not rule.disabled and rule.key not in dropped]
+    return all_rules, dropped, companions_of_rules(active)

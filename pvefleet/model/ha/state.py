@@ -18,7 +18,7 @@ from pvefleet.facts.pve.ha import HA, HaFiles, Watchdog
 from pvefleet.model.authority import nodes_by_authority
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.guests.ownership import GuestList, reported_guests
-from pvefleet.model.membership import Membership, in_no_cluster, membership
+from pvefleet.model.membership import in_no_cluster, membership
 from pvefleet.model.names import NodeNames, node_names
 from pvefleet.model.nodes.releases import FIRST_VERSION_WITH_RULES, RULE_CHANGES_NEED_RESOURCES_IN, pve_release
 from pvefleet.model.services import ServiceState, service_state
@@ -176,10 +176,11 @@ def build_ha_model(facts: ClusterFacts) -> HaModel:
     files = _ha_files(source)
     manager = _manager_status(files, names)
     resources = files.resources.or_none if files else None
-    agents = _ha_nodes(facts, members, files, manager, names)
+    agents = _ha_nodes(facts, files, manager)
     manager = with_inferred_disarm(manager, agents, files.present if files else ())
     groups = files.groups.or_none if files else None
     rules = files.rules.or_none if files else None
+    releases = {node.name: pve_release(node) for node in facts.responding_nodes}
     return HaModel(
         source_node=source.name if source else "",
         quorate=members.main.quorate if members.main else None,
@@ -200,12 +201,8 @@ def build_ha_model(facts: ClusterFacts) -> HaModel:
         node_states=dict(manager.node_status) if manager else {},
         guests=reported_guests(facts),
         lrms=agents,
-        major_versions={
-            node.name: major for node in facts.responding_nodes if (major := _major_version(node)) is not None
-        },
-        rule_changes_need_resources=any(
-            pve_release(node)[:2] == RULE_CHANGES_NEED_RESOURCES_IN for node in facts.responding_nodes
-        ),
+        major_versions={name: release[0] for name, release in releases.items() if release},
+        rule_changes_need_resources=any(release[:2] == RULE_CHANGES_NEED_RESOURCES_IN for release in releases.values()),
     )
 
 
@@ -251,13 +248,8 @@ def _with_inventory_names(group_or_rule: GroupOrRule, names: NodeNames) -> Group
     )
 
 
-def _ha_nodes(
-    facts: ClusterFacts,
-    members: Membership,
-    files: HaFiles | None,
-    manager: ManagerStatus | None,
-    names: NodeNames,
-) -> tuple[HaNode, ...]:
+def _ha_nodes(facts: ClusterFacts, files: HaFiles | None, manager: ManagerStatus | None) -> tuple[HaNode, ...]:
+    members, names = membership(facts), node_names(facts)
     by_name = {node.name: node for node in facts.nodes}
     known = manager.node_status if manager else ()
     all_nodes = (*by_name, *(peer.name for peer in members.peers), *(node for node, _ in known))
@@ -301,22 +293,10 @@ def _manager_age(facts: ClusterFacts, files: HaFiles | None, manager: ManagerSta
     """Return the age of the CRM's last status update, by the master's own clock if that node was read."""
     if files is None or manager is None or manager.timestamp is None:
         return None
-    for node in facts.responding_nodes:
-        own_files = _ha_files(node)
-        if (
-            node.name == manager.master_node
-            and own_files
-            and own_files.manager.or_none
-            and own_files.manager.value.timestamp is not None
-        ):
-            return own_files.clock - own_files.manager.value.timestamp
+    own_files = _ha_files(facts.responding_node(manager.master_node or ""))
+    if own_files and (own := own_files.manager.or_none) and own.timestamp is not None:
+        return own_files.clock - own.timestamp
     return files.clock - manager.timestamp
-
-
-def _major_version(node: NodeFacts) -> int | None:
-    version = node.version.or_none
-    major = version.version.partition(".")[0] if version else ""
-    return int(major) if major.isdigit() else None
 
 
 def is_lrm_cleanly_stopped(lrm: HaNode) -> bool:

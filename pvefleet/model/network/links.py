@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
+from math import inf
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.links import LINK_DOWN
@@ -84,10 +85,9 @@ def link_findings(membership: Membership, rows: tuple[LinkRow, ...]) -> Iterator
 def _findings_for_link(number: int, down: _DownLinks, pairs: set[frozenset[str]]) -> Iterator[Finding]:
     remaining = dict(down)
     names = sorted({name for pair in pairs for name in pair})
-    if len(names) > 1 and set(remaining) == pairs and len(pairs) > 1:
-        evidence = [
-            f"reported down by {', '.join(sorted({row.source for rows in remaining.values() for row in rows}))}"
-        ]
+    if len(pairs) > 1 and set(remaining) == pairs:
+        sources = sorted({row.source for rows in remaining.values() for row in rows})
+        evidence = [f"reported down by {', '.join(sources)}"]
         message = f"corosync link {number} is down between all nodes"
         yield _link_down_finding(f"link{number}", message, evidence, remaining)
         return
@@ -134,27 +134,19 @@ def count_link_flaps(
         if membership.by_id(drop.peer) is None:
             continue
         still_down = drop.recovered_at is None and link_state(node, drop.peer, drop.link) is LinkState.DOWN
-        if not still_down and not _is_due_to_peer_restart(
-            drop, _clock_offset(node), _corosync_start_times(facts.node(membership.name_of(drop.peer)))
-        ):
+        if not still_down and not _is_due_to_peer_restart(drop, node, facts.node(membership.name_of(drop.peer))):
             lost[drop.peer, drop.link] += 1
     return lost
 
 
-def _is_due_to_peer_restart(drop: LinkDrop, offset: float, starts: Sequence[float]) -> bool:
-    if drop.at is None:
+def _is_due_to_peer_restart(drop: LinkDrop, node: NodeFacts, peer: NodeFacts) -> bool:
+    """Check that corosync was started on *peer* while the link was down. The times are compared by the local clock."""
+    trouble = peer[HEALTH].trouble.or_none
+    if drop.at is None or trouble is None:
         return False
-    since, until = (
-        drop.at - offset - _RESTART_TOLERANCE_SECONDS,
-        float("inf") if drop.recovered_at is None else drop.recovered_at - offset + _RESTART_TOLERANCE_SECONDS,
-    )
-    return any(since <= start <= until for start in starts)
-
-
-def _corosync_start_times(node: NodeFacts) -> tuple[float, ...]:
-    """Return the times at which corosync was started on *node*, converted to the local clock."""
-    trouble = node[HEALTH].trouble.or_none
-    return tuple(start - _clock_offset(node) for start in trouble.starts) if trouble else ()
+    since = drop.at - _clock_offset(node) - _RESTART_TOLERANCE_SECONDS
+    until = inf if drop.recovered_at is None else drop.recovered_at - _clock_offset(node) + _RESTART_TOLERANCE_SECONDS
+    return any(since <= start - _clock_offset(peer) <= until for start in trouble.starts)
 
 
 def _clock_offset(node: NodeFacts) -> float:

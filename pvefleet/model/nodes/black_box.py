@@ -36,16 +36,12 @@ def last_seen_at(facts: ClusterFacts, node: str) -> float | None:
 
 def _newest_records(facts: ClusterFacts) -> dict[str, tuple[LastSeen, NodeFacts]]:
     """Return the newest record of each node, and the node whose black box holds it."""
-    all_records = [
+    cluster_records = [
         (record, holder)
         for holder in facts.responding_nodes
         if (box := holder.get(BLACK_BOX))
         for record in box.or_else(())
-    ]
-    cluster_records = [
-        pair
-        for pair in all_records
-        if not is_in_another_cluster(read_fingerprint(pair[0].fingerprint), facts.fingerprint)
+        if not is_in_another_cluster(read_fingerprint(record.fingerprint), facts.fingerprint)
     ]
     return {
         node.name: max(records, key=lambda pair: pair[0].at)

@@ -37,7 +37,9 @@ def node_findings(facts: ClusterFacts) -> Iterator[Finding]:
     for node in facts.responding_nodes:
         yield from overload_findings(node)
         yield from _pmxcfs_findings(node)
-        yield from _hostname_findings(facts, node)
+        machine = node.machine.or_none
+        if machine and not facts.here and node_name(machine.hostname) != node.expected_name:
+            yield _wrong_hostname_finding(node, machine.hostname)
         yield from _source_findings(node)
     yield from clock_findings(facts)
     versions = {node.name: node.version.value.version for node in facts.responding_nodes if node.version.or_none}
@@ -62,14 +64,8 @@ def _pmxcfs_findings(node: NodeFacts) -> Iterator[Finding]:
     elif state.or_none and not state.value.mounted:
         message = f"pmxcfs is not running on {node.name}"
         yield PMXCFS_NOT_RUNNING.finding(node.name, message, ["/etc/pve is not mounted"])
-    elif state.or_none and not state.value.writable and node.quorum.or_none and node.quorum.value.quorate:
+    elif state.or_none and not state.value.writable and node.is_known_quorate:
         yield PMXCFS_READ_ONLY.finding(node.name, f"/etc/pve on {node.name} is read-only although the node is quorate")
-
-
-def _hostname_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
-    machine = node.machine.or_none
-    if machine and not facts.here and node_name(machine.hostname) != node.expected_name:
-        yield _wrong_hostname_finding(node, machine.hostname)
 
 
 _CHECK_AGAIN = (pvefleet_step("Then check again", TaskCall("-H {subject} cluster.nodes")),)
@@ -209,9 +205,7 @@ def _has_current_member_list(node: NodeFacts) -> bool:
 
 def _lists_as_offline(viewer: NodeFacts, node: NodeFacts) -> bool:
     """Return whether *node* is offline for the viewer's pmxcfs although it is a member for the viewer's corosync."""
-    quorum, own = viewer.quorum.or_none, node.quorum.or_none
-    if not viewer.members.is_read or quorum is None or own is None:
-        return False
+    quorum, own = viewer.quorum.value, node.quorum.value
     offline = {member.nodeid for member in viewer.members.value.nodes if not member.online}
     return own.nodeid in offline and own.nodeid in {member.nodeid for member in quorum.members}
 

@@ -13,6 +13,7 @@ from pvefleet.core.findings.node import NODE_OVERLOADED
 from pvefleet.core.findings.pmxcfs import PMXCFS_DISCONNECTED, PMXCFS_READ_ONLY
 from pvefleet.core.findings.quorum import QDEVICE_NOT_CONNECTED
 from pvefleet.core.findings.replication import JOBS_DIFFER
+from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.load import Load
 from pvefleet.facts.observation import ProblemKind, Seen, observations_at, observations_in
@@ -98,7 +99,6 @@ def adjust_for_overload(facts: ClusterFacts, findings: Iterable[Finding]) -> Ite
 
 
 def _describe_load(load: Load) -> str:
-    cpus = f"{load.cpus} CPU{'' if load.cpus == 1 else 's'}"
-    parts = [f"load average {load.average:.1f}", f"{load.runnable} runnable tasks on {cpus}"]
+    parts = [f"load average {load.average:.1f}", f"{load.runnable} runnable tasks on {count(load.cpus, 'CPU')}"]
     pressures = {"CPU": load.cpu_pressure, "memory": load.memory_pressure}
     return ", ".join([*parts, *(f"{name} pressure {share:.0f}%" for name, share in pressures.items() if share)])

@@ -57,8 +57,8 @@ class PoolFault:
 
 def pool_faults(node: NodeFacts) -> Iterator[PoolFault]:
     """Yield the fault of each thin pool of *node* that has one; none if MAPPED_DEVICES was not read."""
-    seen = node.get(MAPPED_DEVICES)
-    for pool in seen.value.thin_pools if seen and seen.or_none else ():
+    devices = node[MAPPED_DEVICES].or_none
+    for pool in devices.thin_pools if devices else ():
         if fault := _fault(pool):
             yield PoolFault(node.name, pool, *fault)
 

@@ -133,9 +133,8 @@ def failure_lines(journal: Sequence[JournalEntry]) -> list[str]:
 
 def _journals(node: NodeFacts) -> dict[str, tuple[JournalEntry, ...]]:
     """Return the journals of the units that are down. That of a restart loop ends with its last failure."""
-    stopped, restarted = node.get(UNIT_JOURNALS), node.get(LOOP_JOURNALS)
-    journals = dict(stopped.or_else({})) if stopped else {}
-    for unit, journal in (restarted.or_else({}) if restarted else {}).items():
+    journals = dict(node[UNIT_JOURNALS].or_else({}))
+    for unit, journal in node[LOOP_JOURNALS].or_else({}).items():
         if service_state(node, unit).or_none is ServiceState.RESTARTING:
             ends = [index + 1 for index, entry in enumerate(journal) if "Failed with result" in entry.message]
             journals[unit] = journal[: max(ends, default=len(journal))]

@@ -245,8 +245,7 @@ def vmids_recovered_by_ha(facts: ClusterFacts) -> set[int] | None:
     ha = build_ha_model(facts)
     stuck = {sid for sid, service in ha.services.items() if service.state in ("error", "freeze")}
     for sid, service in ha.services.items():
-        owner, vmid = service.node or "", int(sid.partition(":")[2])
-        if service.state == "recovery" and vmid in guests_awaiting_a_replica(facts, owner):
+        if service.state == "recovery" and int(sid.partition(":")[2]) in guests_awaiting_a_replica(facts, service.node):
             stuck.add(sid)
     if not ha.resources.is_read:
         return None

@@ -46,8 +46,8 @@ def reset_warning(node: NodeFacts) -> str:
 
 
 def _logged_error(node: NodeFacts) -> list[str]:
-    seen = node.get(DATABASE_ERROR)
-    return [f"pmxcfs logged: {seen.value}"] if seen and seen.or_none else []
+    error = node[DATABASE_ERROR].or_none
+    return [f"pmxcfs logged: {error}"] if error else []
 
 
 def _exhaustion(node: NodeFacts) -> str:

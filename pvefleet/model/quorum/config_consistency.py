@@ -22,6 +22,7 @@ from pvefleet.core.node_name import node_name, same_host
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.model.membership import Membership, in_no_cluster, newest_corosync_conf, own_conf, was_removed
+from pvefleet.model.nodes.standing import cluster_name_on
 
 
 def running_config_version(node: NodeFacts) -> int | None:
@@ -94,7 +95,7 @@ def _leftover_directory_findings(facts: ClusterFacts, membership: Membership) ->
         if facts.is_config_only or (node.name in viewers and node.is_known_quorate)
     ]
     source = next((node for node in quorate_nodes if node.folders and node.folders.or_none), None)
-    if record is None or source is None or source.folders is None or not source.folders.is_read:
+    if record is None or source is None or source.folders is None:
         return
     # A renamed node creates a directory for its new name. The fix for that is to restore the hostname first.
     live = {node_name(node.machine.value.hostname) for node in facts.responding_nodes if node.machine.or_none}
@@ -112,12 +113,11 @@ def _leftover_directory_findings(facts: ClusterFacts, membership: Membership) ->
 def foreign_node_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding for each node that belongs to another cluster than the one under which hosts.toml lists it."""
     for node in facts.responding_nodes:
-        file = own_conf(node)
-        name = file.conf.cluster_name if file else ""
+        name = cluster_name_on(node)
         if name and facts.cluster and name != facts.cluster:
             message = f"{node.name} belongs to cluster {name}, but hosts.toml lists it under {facts.cluster}"
             yield NODE_OF_ANOTHER_CLUSTER.finding(node.name, message)
-        elif file and is_in_another_cluster(node.fingerprint, facts.fingerprint):
+        elif name and is_in_another_cluster(node.fingerprint, facts.fingerprint):
             message = f"{node.name} belongs to a different cluster that is also named {facts.cluster}"
             evidence = [f"cluster fingerprint: {node.fingerprint} on {node.name}, {facts.fingerprint} on other nodes"]
             yield NODE_OF_ANOTHER_CLUSTER.finding(node.name, message, evidence)

@@ -18,6 +18,13 @@ from pvefleet.model.verdict import MET, Verdict, unmet
 
 _NO_DAEMON = frozenset({ProblemKind.FAILED, ProblemKind.ABSENT})
 _NO_VOTE = "NV"
+_INSTALL = native_step("Install the package on {subject}", "apt install corosync-qdevice", node="{subject}")
+_RESTART = native_step(
+    "Restart the service and check its log on {subject}",
+    "systemctl restart corosync-qdevice; journalctl -u corosync-qdevice -n 50",
+    node="{subject}",
+    effect=Effect.RESTARTS_UNIT,
+)
 _REPAIR_SERVER: Fix = (
     *QDEVICE_NOT_CONNECTED.fix,
     native_step(
@@ -102,27 +109,14 @@ def qdevice_findings(facts: ClusterFacts, members: Membership) -> Iterator[Findi
     else:
         for name, status in disconnected.items():
             message = f"corosync-qdevice on {name} is not connected to the QNetd server {status.host}"
-            fix: Fix = (
-                native_step(
-                    "Restart the service and check its log on {subject}",
-                    "systemctl restart corosync-qdevice; journalctl -u corosync-qdevice -n 50",
-                    node="{subject}",
-                    effect=Effect.RESTARTS_UNIT,
-                ),
-            )
-            yield QDEVICE_NOT_CONNECTED.finding(name, message, [f"state: {status.state}"], fix=fix)
+            yield QDEVICE_NOT_CONNECTED.finding(name, message, [f"state: {status.state}"], fix=(_RESTART,))
     voting = (answers.keys() - disconnected.keys()).intersection(members.main.viewers if members.main else ())
     for node in queried:
         problem = node.qdevice.problem if node.qdevice else None
         if problem and problem.kind in _NO_DAEMON:
             message = f"corosync-qdevice is not running on {node.name}"
             # If corosync-qdevice-tool is missing, the package is not installed.
-            missing = problem.kind is ProblemKind.ABSENT
-            fix = (
-                (native_step("Install the package on {subject}", "apt install corosync-qdevice", node="{subject}"),)
-                if missing
-                else ()
-            )
+            fix = (_INSTALL,) if problem.kind is ProblemKind.ABSENT else ()
             yield QDEVICE_NOT_RUNNING.finding(node.name, message, [problem.message], fix=fix)
         elif node.name in voting and _is_voteless(node):
             message = f"the QDevice is connected on {node.name} but is not casting a vote"

@@ -150,13 +150,8 @@ def _has_old_key(node: NodeFacts) -> bool:
 def _unloaded_key_findings(targets: Sequence[NodeFacts]) -> Iterator[Finding]:
     for node in filter(_has_old_key, targets):
         message = f"corosync on {node.name} was not restarted after its authkey had been changed"
-        yield AUTHKEYS_DIFFER.finding(
-            node.name,
-            message,
-            fix=(
-                native_step("Restart corosync on {subject}", _RESTART, node="{subject}", effect=Effect.RESTARTS_UNIT),
-            ),
-        )
+        restart = replace(_THEN_RESTART, text="Restart corosync on {subject}")
+        yield AUTHKEYS_DIFFER.finding(node.name, message, fix=(restart,))
 
 
 def _conf_findings(main: Partition, sources: Sequence[NodeFacts], targets: Sequence[NodeFacts]) -> Iterator[Finding]:
@@ -193,15 +188,10 @@ def _conf_findings(main: Partition, sources: Sequence[NodeFacts], targets: Seque
 def _remote_file(node: NodeFacts, path: str) -> tuple[str, ...]:
     """Return the arguments with which scp on another node reads *path* from *node*, whose name may not resolve."""
     name, file = node.pve_name, node.conf_running_file.or_none
-    addresses = [
-        *(member.ip for member in (node.members.value.nodes if node.members.or_none else ()) if member.name == name),
-        *(
-            address
-            for entry in (file.conf.nodes if file else ())
-            if entry.name == name
-            for _, address in entry.addresses
-        ),
-    ]
+    members = node.members.value.nodes if node.members.or_none else ()
+    entries = (entry for entry in (file.conf.nodes if file else ()) if entry.name == name)
+    addresses = [member.ip for member in members if member.name == name]
+    addresses += [address for entry in entries for _, address in entry.addresses]
     host = next(filter(None, addresses), name)
     options = (f"-oHostKeyAlias={name}", f"-oUserKnownHostsFile=/etc/pve/nodes/{name}/ssh_known_hosts")
     return (*options, f"root@{f'[{host}]' if ':' in host else host}:{path}")

@@ -177,10 +177,8 @@ def _expected_votes_findings(facts: ClusterFacts, membership: Membership, subjec
     Two-node mode and a QDevice affect the sum. A partition that runs another config version cannot be compared.
     """
     record = newest_corosync_conf(facts)
-    if record is None or not membership.peers:
-        return
-    device = configured_qdevice_votes(record.conf)
-    if device is None:
+    device = configured_qdevice_votes(record.conf) if record else None
+    if record is None or device is None:
         return
     configured = sum(peer.votes for peer in membership.peers) + device
     for part in membership.partitions:

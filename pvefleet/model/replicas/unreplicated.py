@@ -78,7 +78,6 @@ class DisplacedGuest:
 def displaced_guests(facts: ClusterFacts, node: str) -> Iterator[DisplacedGuest]:
     """Yield the guests that may have unreplicated data on *node*. Requires the REPLICATION and HA sections."""
     names = node_names(facts)
-    nodes = {other.name: other for other in facts.nodes}
     target = names.in_cluster(node)
     jobs, owners = _jobs_and_owners(facts)
     leading = [
@@ -90,9 +89,9 @@ def displaced_guests(facts: ClusterFacts, node: str) -> Iterator[DisplacedGuest]
         return
     remembered = last_seen_guests(facts, node)
     moves = {(move.vmid, move.cause is MoveCause.BALANCER) for move in _ha_moves(facts) if move.node == node}
-    synced = {name: _synced_guests(other, target) for name, other in nodes.items()}
-    syncing = {name: _syncing_guests(other, target) for name, other in nodes.items()}
-    replicated = {name: _jobs_with_snapshots(other) for name, other in nodes.items()}
+    synced = {other.name: _synced_guests(other, target) for other in facts.nodes}
+    syncing = {other.name: _syncing_guests(other, target) for other in facts.nodes}
+    replicated = {other.name: _jobs_with_snapshots(other) for other in facts.nodes}
     for job in leading:
         owner = owners[job.guest]
         done, held = synced.get(owner), replicated.get(owner)
@@ -321,8 +320,7 @@ def begins_with_protection(fix: Fix) -> bool:
 def caution_without_quorum(facts: ClusterFacts) -> Iterator[NextStep]:
     """Warn of each dead node to which a job has only failed from its present source. Its protection needs quorum."""
     facts = with_advice_facts(facts)
-    sources = [source for source in facts.responding_nodes if source.has(REPLICATION)]
-    states = [state for source in sources for state in source[REPLICATION].states.or_else(())]
+    states = [state for source in facts.responding_nodes for state in source[REPLICATION].states.or_else(())]
     for node in (node.name for node in facts.nodes if is_down(facts, node.name)):
         target = node_names(facts).in_cluster(node)
         if vmids := {
@@ -394,8 +392,6 @@ def _synced_guests(node: NodeFacts, target: str) -> frozenset[int] | None:
 
 def _syncing_guests(node: NodeFacts, target: str) -> frozenset[int]:
     """Return the guests that *node* is replicating to *target*. A run whose process was not read counts as running."""
-    if not node.has(REPLICATION):
-        return frozenset()
     processes = node[REPLICATION].running.or_none
     alive = {(process.pid, process.started) for process in processes or ()}
     return frozenset(
