@@ -33,7 +33,6 @@ from pvefleet.features.maintenance.drain_plan import DrainPlan
 from pvefleet.features.maintenance.guest_verdicts import Medium
 from pvefleet.features.migration.destination import Migration
 from pvefleet.features.migration.migrate_and_failback import Migrate
-from pvefleet.features.migration.steps import MoveOptions
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Check, Verdict, first_unmet, unmet
@@ -145,56 +144,29 @@ def migration_lane(migration: Migration, pve_names: Mapping[str, str], *, target
 
     With *target_returns*, the lane waits for another lane to disable maintenance mode on its target.
     """
-    gate: tuple[Check, ...] = (
-        *_move_gate(migration, target_returns=target_returns),
-        partial(checks.is_in_planned_state, migration=migration),
-    )
-    undo = migrate_back_step(migration, pve_names, allow_maintenance=True)
-    procedure = Migrate(migration.target, str(migration.vmid))
-    options = _move_options(migration, gate, revert=Revert.on_undo(undo))
-    return procedure.guest_lane(migration, procedure.move_step(migration, pve_names[migration.target], options))
+    accepts = partial(checks.accepts_guests, node=migration.target, is_returning=target_returns)
+    move = _move_step(migration, pve_names, accepts).with_gate(partial(checks.is_in_planned_state, migration=migration))
+    undo = Revert.on_undo(migrate_back_step(migration, pve_names, allow_maintenance=True))
+    return Migrate(migration.target, str(migration.vmid)).guest_lane(migration, replace(move, revert=undo))
 
 
-def migrate_back_step(
-    migration: Migration, pve_names: Mapping[str, str], *, allow_maintenance: bool = False, gate: Sequence[Check] = ()
-) -> ActionStep:
+def migrate_back_step(migration: Migration, pve_names: Mapping[str, str], *, allow_maintenance: bool) -> ActionStep:
     """Return the step that migrates a guest back. A replication job to its new node has been reversed by then.
 
     With *allow_maintenance*, the original node may still be in maintenance mode, because undoing a drain disables that
-    last. *gate* adds checks.
+    last.
     """
     home = replace(migration, source=migration.target, target=migration.source, in_the_way=(), tight="")
-    gate = (*_move_gate(home, allow_maintenance=allow_maintenance), *gate)
-    options = _move_options(home, gate, id=f"home/{migration.vmid}", on_resume=OnResume.REPORT)
-    return Migrate(home.target, str(home.vmid)).move_step(home, pve_names[home.target], options)
+    gate = () if allow_maintenance else (partial(checks.accepts_guests, node=home.target),)
+    return replace(_move_step(home, pve_names, *gate), id=f"home/{home.vmid}", on_resume=OnResume.REPORT)
 
 
-def _move_gate(
-    migration: Migration, *, allow_maintenance: bool = False, target_returns: bool = False
-) -> tuple[Check, ...]:
-    """Return the checks that the target accepts guests, and that the guest still fits there."""
+def _move_step(migration: Migration, pve_names: Mapping[str, str], *gate: Check) -> ActionStep:
+    """Return the step of ``guest.migrate`` with a further *gate*, and the check that the guest still fits."""
+    step = Migrate(migration.target, str(migration.vmid)).move_step(migration, pve_names[migration.target])
     fits = partial(checks.still_fits, vmid=migration.vmid, node=migration.target, unverified=migration.unverified)
-    if allow_maintenance:
-        return (fits,)
-    return partial(checks.accepts_guests, node=migration.target, is_returning=target_returns), fits
-
-
-def _move_options(
-    migration: Migration,
-    gate: tuple[Check, ...],
-    *,
-    id: str = "",
-    on_resume: OnResume = OnResume.REQUIRE,
-    revert: Revert | None = None,
-) -> MoveOptions:
-    return MoveOptions(
-        id=id,
-        gate=gate,
-        gate_timeout=_GATE_TIMEOUT,
-        judge_result=partial(_arrived_or_rolled_back, migration=migration),
-        on_resume=on_resume,
-        revert=revert,
-    )
+    arrived = partial(_arrived_or_rolled_back, checks=step.settled, migration=migration)
+    return replace(step, settled=(arrived,)).with_gate(*gate, fits, timeout=_GATE_TIMEOUT)
 
 
 def _arrived_or_rolled_back(cluster: Cluster, *, checks: tuple[Check, ...], migration: Migration) -> Verdict:

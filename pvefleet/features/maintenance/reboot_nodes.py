@@ -286,9 +286,8 @@ class Reboot(Procedure[Premise]):
         for migration in drain.migrations:
             # The step does not move a guest that an operator has stopped or started.
             as_planned = partial(checks.is_in_planned_state, migration=migration)
-            yield node_steps.migrate_back_step(
-                migration, drain.pve_names, allow_maintenance=turn.rests, gate=(as_planned,)
-            )
+            step = node_steps.migrate_back_step(migration, drain.pve_names, allow_maintenance=turn.rests)
+            yield step.with_gate(as_planned)
         yield from node_steps.restore_steps(drain)
 
     def _reboot(self, turn: Turn, premise: Premise) -> ActionStep:

@@ -60,14 +60,7 @@ from pvefleet.features.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.features.migration.destination import PLAN_READS, Migration, MigrationMode
 from pvefleet.features.migration.guest_remedies import migration_hint
 from pvefleet.features.migration.plan import MigrationPlan, migration_plan
-from pvefleet.features.migration.steps import (
-    MoveOptions,
-    clear_step,
-    job_place,
-    migration_succeeded,
-    promise_of,
-    target_gate,
-)
+from pvefleet.features.migration.steps import clear_step, job_place, migration_succeeded, promise_of, target_gate
 from pvefleet.features.replication.run import run_job_step, wait_for_runs_step
 from pvefleet.features.replication.steps import enable_step
 from pvefleet.model.cluster import Cluster
@@ -80,6 +73,7 @@ _LIMITS = Limits(node=2)
 """How many guests leave a node at the same time. More would only share its network bandwidth."""
 _QUEUE_AHEAD = 16
 """How many more guests may pass their gates and wait in the node's queue."""
+_GATE_TIMEOUT = 600.0
 _HUNG_TASK_SECONDS = 60.0
 """A younger start or shutdown task usually ends before the guest's migration begins."""
 
@@ -272,7 +266,7 @@ class _MigrationProcedure(Procedure[Premise]):
             for lane in MoveRequest(MIGRATE, order.sid, by_sid[order.sid].target).lanes(order):
                 yield replace(lane, steps=(*before, *lane.steps, *_forget_steps(premise, together)))
         for guest in (migration for migration in going if not migration.ha):
-            move = self.move_step(guest, premise.takers.get(guest.target, premise.target), MoveOptions())
+            move = self.move_step(guest, premise.takers.get(guest.target, premise.target))
             yield self.guest_lane(guest, move, *_forget_steps(premise, [guest]))
         for recovery in premise.from_copies:
             place = PlacedGuest(recovery.guest.vmid, recovery.guest.type, recovery.guest.target)
@@ -359,34 +353,24 @@ class _MigrationProcedure(Procedure[Premise]):
             return (partial(last_copy.no_last_copy_lost, removed=((guest.vmid, guest.target),), overwritten=True),)
         return (partial(run_loses_no_data, copy=job_place(guest)),)
 
-    def move_step(self, guest: Migration, target: str, extra: MoveOptions) -> ActionStep:
+    def move_step(self, guest: Migration, target: str) -> ActionStep:
         """Return the step that migrates a non-HA guest. *target* is the cluster's name of the target node."""
         place = PlacedGuest(guest.vmid, guest.type, guest.source)
-        online: tuple[str, ...] = (
-            ("--online", "1", "--with-local-disks", "1") if guest.type == "qemu" else ("--restart", "1")
-        )
+        online = ["--online", "1", "--with-local-disks", "1"] if guest.type == "qemu" else ["--restart", "1"]
         if guest.type == "qemu" and guest.elsewhere:
-            online = (*online, "--force", "1")
+            online += ("--force", "1")
         if guest.type == "qemu" and guest.conntrack:
-            online = (*online, "--with-conntrack-state", "1")
+            online += ("--with-conntrack-state", "1")
         if guest.type == "lxc" and guest.shutdown_timeout != DEFAULT_SHUTDOWN_TIMEOUT:
             # pct migrate does not read the container's down= option.
-            online = (*online, "--timeout", str(guest.shutdown_timeout))
-        options = online if guest.running else ()
+            online += ("--timeout", str(guest.shutdown_timeout))
+        options = online if guest.running else []
         if guest.target_storage:
-            options = (
-                *options,
-                "--targetstorage" if guest.type == "qemu" else "--target-storage",
-                guest.target_storage,
-            )
+            options += ("--targetstorage" if guest.type == "qemu" else "--target-storage", guest.target_storage)
         has_left = partial(gates.no_longer_owns, node=guest.source, vmids=(guest.vmid,))
         task_ended = partial(first_unmet, (has_left, partial(migration_succeeded, guest=guest, task=place.task)))
-        result: tuple[Check, ...] = (
-            partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=promise_of(guest)),
-            partial(gates.arrived_on_target, guest=guest, runs=guest.running),
-        )
         return ActionStep(
-            id=extra.id or f"move/{guest.vmid}",
+            id=f"move/{guest.vmid}",
             title=f"migrate {TYPE_LABELS[guest.type]} {guest.vmid} from {guest.source} to {guest.target}",
             gate=(
                 partial(gates.is_quorate_and_owners_agree, node=guest.target),
@@ -395,21 +379,21 @@ class _MigrationProcedure(Procedure[Premise]):
                 partial(guest_marks.is_free_to_change, node=guest.source, vmid=guest.vmid),
                 partial(detached.is_not_running, node=guest.source, task=place.task),
                 *target_gate(guest),
-                *extra.gate,
             ),
-            gate_timeout=extra.gate_timeout,
+            gate_timeout=_GATE_TIMEOUT,
             act=(place.migrate(target, *options, max_parallel=_LIMITS.node),),
             targets=(Target(guest.vmid, Access.INTERRUPTS if guest.type == "lxc" else Access.USES),),
             done=(has_left,),
-            settled=(partial(extra.judge_result, checks=result),) if extra.judge_result else result,
+            settled=(
+                partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=promise_of(guest)),
+                partial(gates.arrived_on_target, guest=guest, runs=guest.running),
+            ),
             timeout=max(STALL_SECONDS, 2.0 * guest.shutdown_timeout),
             transfers=migrations_from(guest.source, guest.vmid),
             watch=(watch_queue(guest.source),),
             diagnosis=migration_diagnosis((guest.vmid,), guest.target, self.storage_map),
             leftovers=partial(guest_repairs, promise=promise_of(guest)),
             expects=expected_findings.migration(guest.source),
-            on_resume=extra.on_resume,
-            revert=extra.revert,
         )
 
 

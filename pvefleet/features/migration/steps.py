@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 
 from pvefleet.engine.commands import Command
-from pvefleet.engine.steps import ActionStep, OnResume, Revert
+from pvefleet.engine.steps import ActionStep
 from pvefleet.engine.targets import Target
 from pvefleet.features.failover import salvage_checks
 from pvefleet.features.guests.placement.volume_fit import image_removal_argv, is_image_volume_id, volumes_are_absent
@@ -18,7 +18,7 @@ from pvefleet.features.replication.steps import COMMAND_TIMEOUT, STEP_TIMEOUT
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import JobPlace
 from pvefleet.model.runs import detached_tasks as detached
-from pvefleet.model.verdict import Check, CheckWrapper, Verdict, first_unmet
+from pvefleet.model.verdict import Check, Verdict, first_unmet
 
 
 def migration_succeeded(cluster: Cluster, *, guest: Migration, task: str) -> Verdict:
@@ -49,24 +49,6 @@ def job_place(guest: Migration) -> JobPlace:
 def promise_of(guest: Migration) -> GuestPromise:
     """Return the state in which the guest must arrive on its target."""
     return GuestPromise(guest.vmid, guest.type, guest.running, guest.target)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MoveOptions:
-    """How a migration differs if it is part of another procedure, such as a drain.
-
-    Attributes:
-        id: replaces the step's ID.
-        gate: further checks.
-        judge_result: evaluates the checks of the migration's result.
-    """
-
-    id: str = ""
-    gate: tuple[Check, ...] = ()
-    gate_timeout: float = 600.0
-    judge_result: CheckWrapper | None = None
-    on_resume: OnResume = OnResume.REQUIRE
-    revert: Revert | None = None
 
 
 def target_gate(guest: Migration) -> tuple[Check, ...]:
