@@ -16,7 +16,7 @@ from pvefleet.features.ha.estimate import estimate_placement
 from pvefleet.features.ha.forecast import OutcomeKind
 from pvefleet.features.ha.report import Maintenance
 from pvefleet.features.ha.report_rows import active_resources_on, node_rows
-from pvefleet.features.migration.destination import Migration, MigrationMode, destination
+from pvefleet.features.migration.destination import Destination, Migration
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.ha.state import HaModel
@@ -187,7 +187,7 @@ def still_fits(cluster: Cluster, *, vmid: int, node: str, unverified: bool = Fal
     peers = cluster.membership.peers
     if peers and all(peer.listed and peer.name != node for peer in peers):
         return blocked(f"cannot migrate guest {vmid} to {node}: the node has been removed from the cluster")
-    fit = destination(cluster, node, MigrationMode.MIGRATE).fit(guest)
+    fit = Destination(cluster, node).fit(guest)
     if fit.obstacles:
         why = f"cannot migrate guest {vmid} to {node}: {fit.why}"
         return blocked(why) if fit.is_lasting_refusal else unmet(why)

@@ -29,7 +29,7 @@ from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.ha.suspended_rules import SuspendedRule, with_suspended
 from pvefleet.features.maintenance.options import DrainOptions
 from pvefleet.features.maintenance.rule_choice import choose_rules
-from pvefleet.features.migration.destination import Destination, Migration, MigrationMode, destination
+from pvefleet.features.migration.destination import Destination, Migration
 from pvefleet.features.migration.migrate_and_failback import migration_row
 from pvefleet.features.migration.plan import largest_first, open_doubts, place_guest
 from pvefleet.model.cached_per_facts import cached_per_facts
@@ -181,11 +181,7 @@ def _judge(
         raise Refused(
             f"cannot plan the drain of {node}: the guest list, storage.cfg or the HA status could not be read"
         )
-    targets = {
-        name: destination(cluster, name, MigrationMode.MIGRATE)
-        for name in eligible_target_nodes(cluster)
-        if name != node
-    }
+    targets = {name: Destination(cluster, name) for name in eligible_target_nodes(cluster) if name != node}
     sorter = _GuestPlanner(node, options, storages, targets, stopped or {}, _unread_choices(cluster, node, ha, targets))
     own = largest_first(guest for guest in inventory.guests if relocated.get(guest.vmid, guest.node) == node)
     moved = [guest for guest in inventory.guests if guest.vmid in relocated]

@@ -12,8 +12,7 @@ from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.guest_marks import lock_holding_tasks, marked_guest
-from pvefleet.features.migration import destination
-from pvefleet.features.migration.destination import Migration, MigrationMode
+from pvefleet.features.migration.destination import Destination, Migration
 from pvefleet.features.migration.plan import largest_first, place_guest
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Blocker, Verdict, blocked, unmet
@@ -81,7 +80,7 @@ def _removal_fix(cluster: Cluster, *, node: str, vmids: Sequence[int], targets: 
     shut_down = partial(pvefleet_step, f"shut down {gates.format_vmids(vmids)}", _command("guest.shutdown", vmids))
     eligible = set(gates.eligible_target_nodes(cluster)) - {node}
     for target in (name for group in targets for name in sorted(eligible.intersection(group))):
-        place = [destination.destination(cluster, target, MigrationMode.MIGRATE)]
+        place = [Destination(cluster, target)]
         results = (place_guest(guest, place).result for guest in largest_first(known[vmid] for vmid in vmids))
         if moved := sorted(move.vmid for move in results if isinstance(move, Migration) and not move.unverified):
             text = f"migrate {gates.format_vmids(moved)} to {target}"

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
 from operator import ne
 
 from parsers.replication_cfg import ReplicationJob
-from parsers.storage_cfg import Storage
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.catalogue import kind_by_code
@@ -40,7 +38,13 @@ from pvefleet.features.guests.placement.migration_volumes import (
     fully_copied_disks,
     sent_by_zfs,
 )
-from pvefleet.features.guests.placement.node_fit import can_migrate, can_start, migrating_guest, needs_of
+from pvefleet.features.guests.placement.node_fit import (
+    can_migrate,
+    can_start,
+    migrating_guest,
+    needs_of,
+    replication_job,
+)
 from pvefleet.features.guests.placement.prerequisites import replica_obstacles
 from pvefleet.features.guests.placement.replica_fit import REPLICA_READS, overwrite_findings, why_unsendable
 from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, StorageMap
@@ -53,17 +57,15 @@ from pvefleet.features.guests.steps.copy_estimate import estimate_copy
 from pvefleet.features.guests.steps.downtime import CopyEstimate
 from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.replication import run_checks
-from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.copy import best_copy
 from pvefleet.model.copies.listing import spare_copies
 from pvefleet.model.copies.old_volumes import old_volumes
 from pvefleet.model.guests import owed
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.ha.state import HaModel
 from pvefleet.model.nodes.releases import CONNTRACK_SINCE, release_of
-from pvefleet.model.replicas.jobs import JobPlace, ReplicationView, effective_target
-from pvefleet.model.replicas.target_only import Pool, pool_of, unavailable_for_guest
+from pvefleet.model.replicas.jobs import JobPlace
+from pvefleet.model.replicas.target_only import pool_of, unavailable_for_guest
 from pvefleet.model.replicas.unavailable_pools import UnavailablePool
 from pvefleet.model.runs.storage import write_problem_fix
 
@@ -136,60 +138,64 @@ class Migration:
     old_volumes: tuple[str, ...] = field(default=(), compare=False)
 
 
-@dataclass(frozen=True, slots=True)
 class Destination:
-    """A node that is to receive guests, with the data needed to check each guest against it.
+    """The node *to* as a migration target, with the capacity that a plan leaves on it.
 
     Attributes:
         place: None if the node was not read.
         view: the replication jobs; None if no quorate node reported them.
-        jobs: the jobs to this node, by guest.
         free: the bytes that remain on each active storage after the guests that are already planned.
         accepted: the accepted risks, each as ``CODE:SUBJECT``.
-        replicated: the guests that have a replication job to any node.
         unreplicated_data: by guest, the finding that the node has unreplicated data that a migration would overwrite.
         replica_risks: the findings about the replicas from which guests would be recovered, whether accepted or not.
     """
 
-    facts: Cluster = field(repr=False)
-    to: str
-    mode: MigrationMode
-    storages: Mapping[str, Storage] | None
-    ha: HaModel
-    place: TargetNode | None
-    pools: Mapping[str, Pool | None]
-    view: ReplicationView | None
-    jobs: Mapping[int, ReplicationJob]
-    free: dict[str, int]
-    replicated: frozenset[int]
-    accepted: Collection[str]
-    storage_map: StorageMap = SAME_STORAGES
-    unreplicated_data: dict[int, Finding] = field(default_factory=dict)
-    replica_risks: list[Finding] = field(default_factory=list)
+    def __init__(
+        self,
+        cluster: Cluster,
+        to: str,
+        mode: MigrationMode = MigrationMode.MIGRATE,
+        accepted: Collection[str] = (),
+        storage_map: StorageMap = SAME_STORAGES,
+    ) -> None:
+        self.cluster, self.to, self.mode, self.accepted, self.storage_map = cluster, to, mode, accepted, storage_map
+        self.storages = cluster.storages_for_change.or_none
+        self.place = target_node(cluster, to) if cluster.responding_node(to) else None
+        self.view = quorate_view(cluster)
+        self.free = cluster.node(to).free_space.or_else({})
+        self.unreplicated_data: dict[int, Finding] = {}
+        self.replica_risks: list[Finding] = []
+
+    def job_of(self, vmid: int) -> ReplicationJob | None:
+        """Return the guest's replication job to this node."""
+        return replication_job(self.cluster, vmid, self.to) if self.view else None
 
     def fit(self, guest: Guest, *, by_ha: bool = False, live: bool = True) -> Fit:
         """Check that the guest can migrate to the node, with the capacity that the plan has left there.
 
         *by_ha*: HA moves the guest. *live*: a running VM moves without a stop.
         """
-        return Fit.of(_reasons(self, guest, self.jobs.get(guest.vmid), by_ha=by_ha, live=live))
+        return Fit.of(_reasons(self, guest, by_ha=by_ha, live=live))
 
     def reserve(self, guest: Guest) -> None:
         """Reserve capacity for a guest that has no obstacles, so that less remains for the next guest."""
         assert self.place is not None
-        wanted = _needs(self, guest)
         if _missing_disks(self, guest):
+            wanted = _needs(self, guest)
             self.place.reserve(wanted, start=not wanted.template)
         else:
             wanted = _needs_on_target(self, guest)
-            self.place.reserve(wanted, start=guest.state is GuestState.RUNNING, source=self.pools.get(guest.node))
+            self.place.reserve(
+                wanted, start=guest.state is GuestState.RUNNING, source=pool_of(self.cluster, guest.node)
+            )
 
     def continues_from_replica(self, guest: Guest) -> ReplicaRecovery | str | None:
         """Return how a guest whose node has lost its disks runs on here, or why not; None if it has its disks."""
         if not (self.view and self.place and _missing_disks(self, guest)):
             return None
-        pools = {name: None if _unavailable(self, guest, name) else pool for name, pool in self.pools.items()}
-        recovery = plan_replica_recovery(self.facts, self.view, (_needs(self, guest), guest.node), self.place, pools)
+        names = (node.name for node in self.cluster.responding_nodes)
+        pools = {name: None if _unavailable(self, guest, name) else pool_of(self.cluster, name) for name in names}
+        recovery = plan_replica_recovery(self.cluster, self.view, (_needs(self, guest), guest.node), self.place, pools)
         if isinstance(recovery, str):
             return recovery
         risks = recovery.guest.risks
@@ -200,9 +206,9 @@ class Destination:
     def migration(self, guest: Guest, *, unverified: bool = False) -> Migration:
         """Return the migration of a guest that has no obstacles."""
         assert self.view is not None
-        job = self.jobs.get(guest.vmid)
+        job = self.job_of(guest.vmid)
         place = JobPlace(job.id if job else f"{guest.vmid}-0", guest.node, self.to)
-        old = old_volumes(self.facts, guest.vmid, self.to)
+        old = old_volumes(self.cluster, guest.vmid, self.to)
         return Migration(
             vmid=guest.vmid,
             type=guest.type,
@@ -215,14 +221,14 @@ class Destination:
             last_started=run_checks.last_run_start(self.view, place)[0],
             within=run_checks.run_timeout(self.view, place),
             replicating=run_checks.is_replicating(self.view, place),
-            in_the_way=cloud_init_images(self.facts, guest, self.to, self.storage_map),
-            elsewhere=job is None and guest.vmid in self.replicated,
+            in_the_way=cloud_init_images(self.cluster, guest, self.to, self.storage_map),
+            elsewhere=job is None and bool(self.view.jobs_of(guest.vmid)),
             tight=_reserve_disk_space(self, guest),
             unverified=unverified,
             shutdown_timeout=startup.shutdown_timeout(guest.conf),
-            conntrack=min(release_of(self.facts, guest.node), release_of(self.facts, self.to)) >= CONNTRACK_SINCE,
+            conntrack=min(release_of(self.cluster, guest.node), release_of(self.cluster, self.to)) >= CONNTRACK_SINCE,
             estimate=estimate_copy(
-                self.facts,
+                self.cluster,
                 guest,
                 self.to,
                 presynced=self.mode is not MigrationMode.MIGRATE,
@@ -233,63 +239,25 @@ class Destination:
         )
 
 
-def destination(
-    cluster: Cluster,
-    to: str,
-    mode: MigrationMode,
-    *,
-    accepted: Collection[str] = (),
-    storage_map: StorageMap = SAME_STORAGES,
-) -> Destination:
-    """Return the node *to* as a migration target."""
-    view = quorate_view(cluster)
-    jobs_by_target, replicated = _jobs(cluster)
-    return Destination(
-        facts=cluster,
-        to=to,
-        mode=mode,
-        storages=cluster.storages_for_change.or_none,
-        ha=cluster.ha,
-        place=next((target_node(cluster, to) for node in cluster.responding_nodes if node.name == to), None),
-        pools={node.name: pool_of(cluster, node.name) for node in cluster.responding_nodes},
-        view=view,
-        jobs=jobs_by_target.get(to, {}),
-        free=cluster.node(to).free_space.or_else({}),
-        replicated=replicated,
-        accepted=accepted,
-        storage_map=storage_map,
-    )
-
-
-@cached_per_facts
-def _jobs(cluster: Cluster) -> tuple[Mapping[str, Mapping[int, ReplicationJob]], frozenset[int]]:
-    """Return the replication jobs by target node and guest ID, and the guests that have a job."""
-    view = quorate_view(cluster)
-    if view is None:
-        return {}, frozenset()
-    by_target: dict[str, dict[int, ReplicationJob]] = defaultdict(dict)
-    for job in view.jobs:
-        by_target[effective_target(view, job)][job.guest] = job
-    return by_target, frozenset(job.guest for job in view.jobs)
-
-
-def _reasons(
-    node: Destination, guest: Guest, job: ReplicationJob | None, *, by_ha: bool, live: bool
-) -> Iterator[Obstacle | Doubt]:
+def _reasons(node: Destination, guest: Guest, *, by_ha: bool, live: bool) -> Iterator[Obstacle | Doubt]:
     """Yield the answer of :func:`can_migrate`, and what only a plan knows: locks, capacity and the state of pools."""
-    target, wanted = node.place, needs_of(node.facts, guest)
-    migratable = partial(can_migrate, node.facts, guest, node.to, live=live, by_ha=by_ha, storage_map=node.storage_map)
+    target, wanted, job = node.place, needs_of(node.cluster, guest), node.job_of(guest.vmid)
+    migratable = partial(
+        can_migrate, node.cluster, guest, node.to, live=live, by_ha=by_ha, storage_map=node.storage_map
+    )
     if target is None:
         yield Doubt(node.to, "the node status", essential=True)
     elif isinstance(wanted, Doubt):
         yield wanted
     elif node.view is None or node.storages is None:
         yield Doubt(node.to, "replication.cfg" if node.view is None else "storage.cfg", essential=True)
-    elif _unavailable(node, guest, node.to) and (unavailable := unavailable_for_guest(node.facts, node.to, guest.vmid)):
+    elif _unavailable(node, guest, node.to) and (
+        unavailable := unavailable_for_guest(node.cluster, node.to, guest.vmid)
+    ):
         storages = _storages_in_unavailable_pools(node, guest)
         yield from migratable().without(Need.STORAGE).reasons
         yield Obstacle(unavailable.explanation, Need.STORAGE, storages)
-    elif _has_only_original_disks(node, guest) and (misplaced := misplaced_disks(node.facts, guest)):
+    elif _has_only_original_disks(node, guest) and (misplaced := misplaced_disks(node.cluster, guest)):
         yield misplaced
     elif missing := _missing_disks(node, guest):
         if unavailable := _unavailable(node, guest, guest.node):
@@ -300,18 +268,18 @@ def _reasons(
         yield Doubt(guest.node, "the state of the guests", essential=True)
     else:
         running = guest.state is GuestState.RUNNING
-        if not node.ha.resources.is_read:
+        if not node.cluster.ha.resources.is_read:
             yield Doubt(guest.node, "the HA resources", essential=True)
-        elif not by_ha and why_left_to_ha(guest, node.ha)[0]:
+        elif not by_ha and why_left_to_ha(guest, node.cluster.ha)[0]:
             command = TaskCall("ha.migrate", guest.vmid, target.name)
             yield Obstacle(f"the guest is an HA resource and must be migrated by HA: {command}")
         if wanted.lock:
             yield Obstacle(f"the guest is locked ({wanted.lock})", Need.LOCK)
         yield from migratable().reasons
         yield from _storage_change_obstacles(node, guest, by_ha=by_ha)
-        source = node.pools.get(guest.node)
+        source = pool_of(node.cluster, guest.node)
         if target.pool is not None and source is not None:
-            sent = sent_by_zfs(migrating_guest(node.facts, guest, target.name, live=live and running), node.storages)
+            sent = sent_by_zfs(migrating_guest(node.cluster, guest, target.name, live=live and running), node.storages)
             if why := why_unsendable(sent, (guest.node, source), (target.name, target.pool)):
                 yield Obstacle(why)
         elif wanted.disks or job:
@@ -320,7 +288,7 @@ def _reasons(
                 target.name if target.pool is None else guest.node, "the ZFS volumes", essential=job is not None
             )
         if target.storage_problem:
-            yield Obstacle(target.storage_problem, fix=write_problem_fix(node.facts, target.name))
+            yield Obstacle(target.storage_problem, fix=write_problem_fix(node.cluster, target.name))
         elif crowded := target.capacity_problem(_needs_on_target(node, guest), start=running, source=source):
             need = Need.MEMORY if running and target.machinery and wanted.memory > target.memory else Need.POOL_SPACE
             yield Obstacle(f"not enough capacity on {target.name}: {crowded}", need)
@@ -331,26 +299,26 @@ def _reasons(
             yield Obstacle(f"replication job {job.id} is being removed")
         if job and target.pool is not None and source is not None:
             yield from map(Obstacle, _overwritten(node, guest, job))
-            yield from replica_obstacles(node.facts, JobPlace(job.id, guest.node, node.to))
+            yield from replica_obstacles(node.cluster, JobPlace(job.id, guest.node, node.to))
 
 
 def _needs_job(node: Destination, guest: Guest) -> bool:
     """Check that the guest's local disks may only move by replication. A restored guest fails back without a job."""
     if node.mode is MigrationMode.FAILBACK:
-        return not owed.was_restored_from(node.facts, guest.vmid, node.to)
+        return not owed.was_restored_from(node.cluster, guest.vmid, node.to)
     return node.mode is not MigrationMode.MIGRATE
 
 
 def _has_only_original_disks(node: Destination, guest: Guest) -> bool:
     """Check that no recovery from a replica applies. A switchover also finds a replica whose job was deleted."""
-    return node.mode is MigrationMode.MIGRATE and guest.vmid not in node.replicated
+    return node.mode is MigrationMode.MIGRATE and not node.cluster.replication.jobs_of(guest.vmid)
 
 
 def _remapped(node: Destination, guest: Guest) -> list[CopiedVolume]:
     """Return the guest's volumes that move to another storage."""
     if not node.storage_map.pairs:
         return []
-    migrating = replace(migrating_guest(node.facts, guest, node.to, live=False), storage_map=node.storage_map)
+    migrating = replace(migrating_guest(node.cluster, guest, node.to, live=False), storage_map=node.storage_map)
     return [volume for volume in copied_volumes(migrating, node.storages or {}) if ne(*volume.storages)]
 
 
@@ -361,15 +329,14 @@ def _storage_change_obstacles(node: Destination, guest: Guest, *, by_ha: bool) -
         yield Obstacle(
             f"HA ignores the target storage; first remove the guest from HA: {PROGRAM} ha.remove {guest.vmid}"
         )
-    if guest.vmid in node.replicated and node.view and any(volume.dataset for volume in volumes):
-        job = next(job.id for job in node.view.jobs_of(guest.vmid))
-        command = TaskCall("replication.delete", job)
+    if (jobs := node.cluster.replication.jobs_of(guest.vmid)) and any(volume.dataset for volume in volumes):
+        command = TaskCall("replication.delete", jobs[0].id)
         yield Obstacle(f"replication needs the same storage on every node; first remove the job: {command}")
 
 
 def _overwritten(node: Destination, guest: Guest, job: ReplicationJob) -> Iterator[str]:
     """Yield an obstacle if the migration, which runs the job to the target, would overwrite data only that node has."""
-    found = next(overwrite_findings(node.facts, JobPlace(job.id, guest.node, node.to)), None)
+    found = next(overwrite_findings(node.cluster, JobPlace(job.id, guest.node, node.to)), None)
     if found is None:
         return
     if found.code != REPLICATION_OVERWRITES_DATA:
@@ -385,7 +352,7 @@ def _overwritten(node: Destination, guest: Guest, job: ReplicationJob) -> Iterat
 
 def _unsalvaged_old_volumes(node: Destination, guest: Guest) -> Iterator[str]:
     """Yield an obstacle if a restored guest would return to old volumes, which no salvage can rename afterwards."""
-    old = old_volumes(node.facts, guest.vmid, node.to)
+    old = old_volumes(node.cluster, guest.vmid, node.to)
     # No migration overwrites them, so only a failback waits for a storage that was not listed.
     if not (old.needs_salvage if node.mode is MigrationMode.FAILBACK else old.to_salvage):
         return
@@ -407,7 +374,7 @@ def _replica_risk_finding(risk: Risk, vmid: int, node: str) -> Finding:
 
 
 def _needs(node: Destination, guest: Guest) -> Needs:
-    wanted = needs_of(node.facts, guest)
+    wanted = needs_of(node.cluster, guest)
     assert isinstance(wanted, Needs)
     return wanted
 
@@ -419,19 +386,19 @@ def _needs_on_target(node: Destination, guest: Guest) -> Needs:
 
 def _unavailable(node: Destination, guest: Guest, name: str) -> UnavailablePool | None:
     """Return the pool of the guest's disks that is unavailable on the node *name*, if any."""
-    pool, needs = node.pools.get(name), _needs_on_target if name == node.to else _needs
+    pool, needs = pool_of(node.cluster, name), _needs_on_target if name == node.to else _needs
     return pool.unavailable(disk.dataset for disk in needs(node, guest).disks) if pool else None
 
 
 def _storages_in_unavailable_pools(node: Destination, guest: Guest) -> tuple[str, ...]:
-    pool, disks = node.pools.get(node.to), _needs(node, guest).disks
+    pool, disks = pool_of(node.cluster, node.to), _needs(node, guest).disks
     roots = {disk.dataset.rpartition("/")[0] for disk in disks if pool and pool.unavailable((disk.dataset,))}
     return tuple(name for name, storage in (node.storages or {}).items() if storage.get("pool") in roots)
 
 
 def _missing_disks(node: Destination, guest: Guest) -> tuple[str, ...]:
     """Return the guest's disks that its own node does not list: they are missing, or their pool is unavailable."""
-    pool = node.pools.get(guest.node)
+    pool = pool_of(node.cluster, guest.node)
     if pool is None or guest.conf is None or node.storages is None:
         return ()
     return tuple(disk.dataset for disk in _needs(node, guest).disks if disk.dataset not in pool.datasets)
@@ -444,12 +411,12 @@ def _recovery_obstacles(
     wanted, unavailable = _needs(planned, guest), _unavailable(planned, guest, guest.node)
     cause = unavailable.explanation if unavailable else f"{guest.node} is missing volume {', '.join(missing)}"
     if planned.mode is not MigrationMode.SWITCHOVER:
-        best = best_copy(copy for copy in spare_copies(planned.facts, guest.vmid) if copy.node != guest.node)
+        best = best_copy(copy for copy in spare_copies(planned.cluster, guest.vmid) if copy.node != guest.node)
         node = best.node if best else ""
         run = f"start the guest from its replica: {PROGRAM} guest.switchover --guests {guest.vmid} --to {node}"
         condition = "if the pool is permanently lost, " if unavailable else ""
         yield f"{cause}; {condition + run if best else 'no replica was found'}"
-    if why_left_to_ha(guest, planned.ha)[0] and not is_left_alone_by_ha(planned.facts, guest.vmid):
+    if why_left_to_ha(guest, planned.cluster.ha)[0] and not is_left_alone_by_ha(planned.cluster, guest.vmid):
         yield (
             "the guest is an HA resource; remove it from HA first and add it again afterwards: ha-manager remove "
             f"{sid_of(guest)}"

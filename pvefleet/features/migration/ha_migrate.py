@@ -21,7 +21,7 @@ from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.ha.forced_stop import shutdown_warning
 from pvefleet.features.ha.move_request import MIGRATE, RELOCATE, MoveRequest, Premise
 from pvefleet.features.ha.rule_request import sid_of
-from pvefleet.features.migration.destination import PLAN_READS, MigrationMode, destination
+from pvefleet.features.migration.destination import PLAN_READS, Destination
 from pvefleet.features.migration.guest_remedies import obstacle_fix
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
@@ -57,7 +57,7 @@ class _MoveGuest(Procedure[Premise]):
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield HA's own objections, and the obstacles that HA does not check: disks, devices and capacity."""
         yield from self._order.findings(cluster)
-        target, movers = destination(cluster, self.node, MigrationMode.MIGRATE), self._order.moving_sids(cluster)
+        target, movers = Destination(cluster, self.node), self._order.moving_sids(cluster)
         guests = [guest for guest in cluster.guests if sid_of(guest) in movers and guest.node != self.node]
         yield from transfer_findings(cluster, ((guest.node, self.node) for guest in guests))
         yield from migration_doubts(cluster, {guest.vmid: self.node for guest in guests})
@@ -73,11 +73,10 @@ class _MoveGuest(Procedure[Premise]):
             fix: Fix = _RELOCATE_FIX if fit.obstacles and not target.fit(guest, by_ha=True, live=False).why else ()
             fix = fix or obstacle_fix(cluster, guest, self.node, fit)
             verdict = "cannot be moved" if fit.obstacles else "may fail to move"
-            message, names = (
-                f"{sid_of(guest)} {verdict} to {self.node}: {fit.why}",
-                {"node": guest.node, "to": self.node},
+            message = f"{sid_of(guest)} {verdict} to {self.node}: {fit.why}"
+            yield MIGRATION_WOULD_FAIL.finding(
+                sid_of(guest), message, fix=fix, guest=self.guest, node=guest.node, to=self.node
             )
-            yield MIGRATION_WOULD_FAIL.finding(sid_of(guest), message, (), fix=fix, guest=self.guest, **names)
 
     def premise(self, cluster: Cluster) -> Premise:
         return self._order.premise(cluster)

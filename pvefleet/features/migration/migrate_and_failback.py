@@ -35,6 +35,7 @@ from pvefleet.features.failover.data_loss import worst_loss
 from pvefleet.features.failover.from_replica import ReplicaRecovery
 from pvefleet.features.guests import rescue
 from pvefleet.features.guests.owed_steps import forget_failover_step
+from pvefleet.features.guests.placement.fit import doubt_findings
 from pvefleet.features.guests.placement.prerequisites import migration_doubts
 from pvefleet.features.guests.placement.replica_fit import (
     deletion_notes,
@@ -162,7 +163,8 @@ class _MigrationProcedure(Procedure[Premise]):
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         plan = self._plan(cluster)
-        yield from plan.findings
+        yield from plan.risks
+        yield from doubt_findings(plan.doubts)
         for guest in plan.migrations:
             if guest.job:
                 yield from deletion_notes(cluster, job_place(guest))

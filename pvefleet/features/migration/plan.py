@@ -15,7 +15,7 @@ from pvefleet.features.failover.decide import why_left_to_ha
 from pvefleet.features.failover.decision import NotMoved
 from pvefleet.features.failover.from_replica import ReplicaRecovery
 from pvefleet.features.guests.listing import memory_mib, selector_scope
-from pvefleet.features.guests.placement.fit import Doubt, Fit, doubt_findings
+from pvefleet.features.guests.placement.fit import Doubt, Fit
 from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.features.guests.rescue import moved_guests
 from pvefleet.features.guests.selector import ALL_GUESTS, parse, select
@@ -23,7 +23,7 @@ from pvefleet.features.guests.steps.gates import eligible_target_nodes
 from pvefleet.features.ha.crm_commands import crm_accepts_commands, resource_accepts_commands
 from pvefleet.features.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.features.ha.rule_request import sid_of
-from pvefleet.features.migration.destination import Destination, Migration, MigrationMode, destination
+from pvefleet.features.migration.destination import Destination, Migration, MigrationMode
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
@@ -36,25 +36,18 @@ class MigrationPlan:
 
     Attributes:
         from_replicas: the guests that are recovered from a replica because their node has lost their disks.
-        unreplicated_data: one finding for each guest with unreplicated data on the target, whether accepted or not.
+        risks: unreplicated data on the target and doubtful replicas, whether accepted or not.
         doubts: the unread sources on which the choice of a target depends, by guest ID.
         left_behind: the staying guests for which the command must fail: the operator has named them, or it is unknown
             whether they can move.
-        replica_risks: the findings about the replicas from which guests would be recovered, whether accepted or not.
     """
 
     migrations: tuple[Migration, ...]
     staying: tuple[NotMoved, ...]
     from_replicas: tuple[ReplicaRecovery, ...] = ()
-    unreplicated_data: tuple[Finding, ...] = ()
+    risks: tuple[Finding, ...] = ()
     doubts: Mapping[int, tuple[Doubt, ...]] = field(default_factory=dict)
     left_behind: tuple[NotMoved, ...] = ()
-    replica_risks: tuple[Finding, ...] = ()
-
-    @property
-    def findings(self) -> tuple[Finding, ...]:
-        """The risks of the plan that the operator can accept."""
-        return (*self.unreplicated_data, *self.replica_risks, *doubt_findings(self.doubts))
 
     def require_complete(self) -> None:
         """Raise Refused if the plan would move some guests and report success although it leaves others behind."""
@@ -91,9 +84,9 @@ def migration_plan(
     chosen = frozenset(select(parse(selector), selector_scope(cluster, inventory)).vmids)
     is_failback = mode is MigrationMode.FAILBACK
     names = (to,) if to else eligible_target_nodes(cluster)
-    nodes = [destination(cluster, name, mode, accepted=accepted, storage_map=storage_map) for name in names]
+    nodes = [Destination(cluster, name, mode, accepted, storage_map) for name in names]
     if is_failback and selector == ALL_GUESTS:
-        disabled = (vmid for vmid, job in nodes[0].jobs.items() if job.disabled)
+        disabled = [vmid for vmid in chosen if (job := nodes[0].job_of(vmid)) and job.disabled]
         homes = {guest.vmid: guest.home for guest in moved_guests(cluster) if guest.fails_back}
         chosen &= {vmid for vmid in (*disabled, *homes) if homes.get(vmid, to) == to}
     migrations: list[Migration] = []
@@ -102,10 +95,7 @@ def migration_plan(
     from_copies: list[ReplicaRecovery] = []
     left_behind: list[NotMoved] = []
     doubts: dict[int, tuple[Doubt, ...]] = {}
-    named, responding = (
-        frozenset(term.strip() for term in selector.split(",")),
-        {node.name for node in cluster.responding_nodes},
-    )
+    named = frozenset(term.strip() for term in selector.split(","))
     for guest in largest_first(
         candidate for candidate in inventory.guests if candidate.vmid in chosen and candidate.node != to
     ):
@@ -120,7 +110,7 @@ def migration_plan(
         if isinstance(settled.result, str):
             staying.append(NotMoved(guest.vmid, guest.type, guest.known_name, settled.result))
             is_named = {str(guest.vmid), guest.name.or_none} & named or (is_failback and selector != ALL_GUESTS)
-            if is_named or (settled.doubts and guest.node in responding):
+            if is_named or (settled.doubts and cluster.responding_node(guest.node)):
                 left_behind.append(staying[-1])
             continue
         if relevant := _relevant_doubts(settled, guest, nodes):
@@ -132,14 +122,15 @@ def migration_plan(
             ha_targets[sid_of(guest)] = settled.result.target
         else:
             migrations.append(settled.result)
+    risks = [finding for node in nodes if to for _, finding in sorted(node.unreplicated_data.items())]
+    risks += (finding for node in nodes for finding in node.replica_risks)
     return MigrationPlan(
         tuple(sorted(migrations, key=lambda migration: migration.vmid)),
         tuple(sorted(staying, key=lambda guest: guest.vmid)),
         tuple(sorted(from_copies, key=lambda recovery: recovery.guest.vmid)),
-        tuple(found for node in nodes if to for _, found in sorted(node.unreplicated_data.items())),
+        tuple(risks),
         doubts,
         tuple(sorted(left_behind, key=lambda guest: guest.vmid)),
-        tuple(finding for node in nodes for finding in node.replica_risks),
     )
 
 
@@ -165,7 +156,7 @@ def _relevant_doubts(placement: Placement, guest: Guest, nodes: Iterable[Destina
     """Return the doubts that matter. With a verified target, those are only about nodes with the guest's replica."""
     if not isinstance(placement.result, Migration) or placement.result.unverified:
         return placement.doubts
-    involved = {guest.node, *(node.to for node in nodes if guest.vmid in node.jobs)}
+    involved = {guest.node, *(node.to for node in nodes if node.job_of(guest.vmid))}
     return tuple(doubt for doubt in placement.doubts if doubt.node in involved)
 
 
@@ -204,7 +195,7 @@ def place_guest(guest: Guest, nodes: Iterable[Destination], *, by_ha: bool = Fal
 
     def preference(candidate: tuple[Destination, Fit]) -> tuple[bool, bool, float]:
         node, fit = candidate
-        return not fit.doubts, guest.vmid in node.jobs, node.place.memory if node.place else 0.0
+        return not fit.doubts, node.job_of(guest.vmid) is not None, node.place.memory if node.place else 0.0
 
     best, fit = max(candidates, key=preference)
     best.reserve(guest)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 
 from parsers.guest_conf import GuestConf
 from parsers.replication_cfg import ReplicationJob
@@ -73,7 +73,7 @@ def can_recover(cluster: Cluster, guest: Guest, node: str, *, starts: bool = Tru
     if isinstance(wanted, Doubt):
         return Fit(doubts=(wanted,))
     reasons: list[Obstacle | Doubt] = [Obstacle(why) for why in wanted.node_bound]
-    job, target = _index(cluster).jobs.get((guest.vmid, node)), target_node(cluster, node)
+    job, target = replication_job(cluster, guest.vmid, node), target_node(cluster, node)
     replication = cluster.replication
     if wanted.disks and replication.file is None:
         reasons.append(Doubt(node, "replication.cfg", essential=True))
@@ -140,9 +140,8 @@ def can_migrate(
 def migrating_guest(cluster: Cluster, guest: Guest, node: str, *, live: bool) -> MigratingGuest:
     """Return a guest whose configuration was read, with its replication job to *node* and its linked clones."""
     assert guest.conf is not None
-    index = _index(cluster)
-    job = index.jobs.get((guest.vmid, node))
-    clones = index.clones.get((guest.vmid, guest.node), ()) if guest.is_template else ()
+    job = replication_job(cluster, guest.vmid, node)
+    clones = _linked_clones(cluster).get((guest.vmid, guest.node), ()) if guest.is_template else ()
     return MigratingGuest(guest.vmid, guest.type, guest.conf, live, job.id if job else "", tuple(clones))
 
 
@@ -154,40 +153,35 @@ def needs_of(cluster: Cluster, guest: Guest) -> Needs | Doubt:
         return Doubt(guest.node, f"the configuration of guest {guest.vmid}{problem}", essential=True)
     if storages is None:
         return Doubt(guest.node, "storage.cfg", essential=True)
-    known = _index(cluster).needs
+    known = _known_needs(cluster)
     # A drain also asks about a guest as it will be once its ISO images are ejected.
     if guest.vmid not in known or known[guest.vmid][0] is not guest.conf:
         known[guest.vmid] = guest.conf, needs_from_config(guest.vmid, guest.type, guest.conf, storages)
     return known[guest.vmid][1]
 
 
-@dataclass(frozen=True, slots=True)
-class _Index:
-    """Lookups that keep each answer independent of the number of guests.
+@cached_per_facts
+def _known_needs(_cluster: Cluster) -> dict[int, tuple[GuestConf, Needs]]:
+    """Return the cache of :func:`needs_of` for this poll."""
+    return {}
 
-    Attributes:
-        jobs: the replication jobs by guest ID and target node.
-        clones: the linked clones by template ID and node.
-    """
 
-    jobs: Mapping[tuple[int, str], ReplicationJob]
-    clones: Mapping[tuple[int, str], list[int]]
-    guests: Mapping[int, Guest]
-    needs: dict[int, tuple[GuestConf, Needs]] = field(default_factory=dict)
+def replication_job(cluster: Cluster, vmid: int, node: str) -> ReplicationJob | None:
+    """Return the guest's job to *node*, even if that job is being removed."""
+    view = cluster.replication
+    return next((job for job in reversed(view.jobs_of(vmid)) if effective_target(view, job) == node), None)
 
 
 @cached_per_facts
-def _index(cluster: Cluster) -> _Index:
-    replication = cluster.replication
+def _linked_clones(cluster: Cluster) -> Mapping[tuple[int, str], list[int]]:
+    """Return the linked clones by template ID and node."""
     clones: dict[tuple[int, str], list[int]] = defaultdict(list)
-    guests = cluster.guests
-    template_nodes = {guest.node for guest in guests if guest.is_template}
-    for guest in guests:
+    template_nodes = {guest.node for guest in cluster.guests if guest.is_template}
+    for guest in cluster.guests:
         if guest.conf and guest.node in template_nodes:
             for template in cloned_from(guest.conf) - {guest.vmid}:
                 clones[template, guest.node].append(guest.vmid)
-    jobs = {(job.guest, effective_target(replication, job)): job for job in replication.jobs}
-    return _Index(jobs, clones, {guest.vmid: guest for guest in reversed(guests)})
+    return clones
 
 
 def _transfer_reasons(cluster: Cluster, guest: Guest, migrating: MigratingGuest, target: str) -> _Reasons:
@@ -203,7 +197,7 @@ def _transfer_reasons(cluster: Cluster, guest: Guest, migrating: MigratingGuest,
 @cached_per_facts
 def _disk_obstacles(cluster: Cluster, vmid: int, *, is_exported: bool) -> tuple[Obstacle, ...]:
     """Return the obstacles that do not depend on the target. An export takes a temporary snapshot."""
-    guest = _index(cluster).guests[vmid]
+    guest = cluster.guests_by_vmid[vmid]
     # A running guest has its disks, and a listing can miss a disk that was added during the poll.
     missing = volume_obstacles(cluster, guest) if guest.state is GuestState.STOPPED else ()
     leftovers = leftover_snapshots(cluster, guest, "__migration__", attached_disks(guest)) if is_exported else ()
