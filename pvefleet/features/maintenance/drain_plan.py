@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 
 from pvefleet.core.advice import Fix, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
@@ -94,8 +93,8 @@ def plan_drain(cluster: Cluster, node: str, verdicts: GuestVerdicts) -> DrainPla
         through=through,
         going=tuple(migration.vmid for migration in verdicts.migrations),
         stops=tuple(guest for guest, _ in verdicts.stops),
-        media=verdicts.media,
-        migrations=verdicts.migrations,
+        media=tuple(verdicts.media),
+        migrations=tuple(verdicts.migrations),
         pve_names=cluster.names.cluster_names,
         within=STALL_SECONDS,
         by_ha=tuple(migration.vmid for migration in verdicts.by_ha),
@@ -243,13 +242,11 @@ def findings_in_turn(
     yield from stale_import_findings(
         cluster, ((node.name, vmid) for node in cluster.responding_nodes for vmid in leaving)
     )
-    yield from blocked_guests_findings(cluster, partial(_verdicts_by_node, cluster, nodes, idle), options, command)
 
+    def judge(tried: DrainOptions) -> dict[str, GuestVerdicts]:
+        return {node: verdicts for node, verdicts in verdicts_in_turn(cluster, nodes, tried) if node not in idle}
 
-def _verdicts_by_node(
-    cluster: Cluster, nodes: Sequence[str], idle: Collection[str], options: DrainOptions
-) -> dict[str, GuestVerdicts]:
-    return {node: verdicts for node, verdicts in verdicts_in_turn(cluster, nodes, options) if node not in idle}
+    yield from blocked_guests_findings(cluster, judge, options, command)
 
 
 def blocked_guests_findings(

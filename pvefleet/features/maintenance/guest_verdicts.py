@@ -36,6 +36,7 @@ from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.ha.state import HaModel
+from pvefleet.model.quorum.expected_votes import online_nodes
 from pvefleet.model.replicas.volumes import first_volume, split_properties
 
 SHUT_DOWN, OFF = "shut down", "off, stays"
@@ -70,7 +71,7 @@ class GuestVerdicts:
         by_ha: the guests that HA moves.
         stops: the guests that are shut down because of ``--stop-rest``, each with the reason why it cannot leave.
         media: the images that are ejected first.
-        already_stopped: the VMID and name of each stopped guest that stays.
+        already_stopped: the stopped guests that stay.
         blocked: the guests that can neither leave nor be shut down.
         by_memory: the guests of *blocked* that could leave if the HA scheduler considered memory.
         undecided: the guests for which it is unknown whether they can leave. They are never shut down.
@@ -81,17 +82,17 @@ class GuestVerdicts:
         by_suspending: the guests that can leave only because those rules are suspended.
     """
 
-    migrations: tuple[Migration, ...]
-    by_ha: tuple[Migration, ...]
-    stops: tuple[tuple[StoppedGuest, str], ...]
-    media: tuple[Medium, ...]
-    already_stopped: tuple[tuple[int, str], ...]
-    blocked: tuple[NotMoved, ...]
+    migrations: list[Migration] = field(default_factory=list)
+    by_ha: list[Migration] = field(default_factory=list)
+    stops: list[tuple[StoppedGuest, str]] = field(default_factory=list)
+    media: list[Medium] = field(default_factory=list)
+    already_stopped: list[Guest] = field(default_factory=list)
+    blocked: list[NotMoved] = field(default_factory=list)
     by_memory: tuple[int, ...] = ()
-    undecided: tuple[NotMoved, ...] = ()
-    doubts: Mapping[int, tuple[Doubt, ...]] = field(default_factory=dict)
-    fits: Mapping[int, Mapping[str, Fit]] = field(default_factory=dict)
-    stoppable: frozenset[int] = frozenset()
+    undecided: list[NotMoved] = field(default_factory=list)
+    doubts: dict[int, tuple[Doubt, ...]] = field(default_factory=dict)
+    fits: dict[int, Mapping[str, Fit]] = field(default_factory=dict)
+    stoppable: set[int] = field(default_factory=set)
     suspended: tuple[SuspendedRule, ...] = ()
     by_suspending: frozenset[int] = frozenset()
 
@@ -111,11 +112,9 @@ class GuestVerdicts:
     def rows(self, node: str) -> Iterator[GuestMove]:
         """Yield the plan's row for each guest, sorted by VMID."""
         found = [migration_row(migration) for migration in self.migrations]
-        found += [
-            replace(migration_row(migration), how=f"{migration_row(migration).how}, by HA") for migration in self.by_ha
-        ]
+        found += [migration_row(migration, by_ha=True) for migration in self.by_ha]
         found += [_staying_row(guest.vmid, guest.name, node, SHUT_DOWN, why) for guest, why in self.stops]
-        found += [_staying_row(vmid, name, node, OFF, "") for vmid, name in self.already_stopped]
+        found += [_staying_row(guest.vmid, guest.known_name, node, OFF, "") for guest in self.already_stopped]
         found += [
             _staying_row(guest.vmid, guest.name, node, "", guest.why) for guest in (*self.blocked, *self.undecided)
         ]
@@ -176,17 +175,17 @@ def _judge(
     stopped: Mapping[int, str] | None = None,
 ) -> GuestVerdicts:
     """Return the verdicts. *stopped* holds the HA guests that are shut down before HA moves the others, and why."""
-    inventory, storages = cluster.guest_inventory, cluster.storages_for_change.or_none
-    if not inventory.known or storages is None or not ha.resources.is_read or not ha.available_nodes.is_read:
+    inventory, storages = cluster.guest_inventory, cluster.storages_for_change
+    if not (inventory.known and storages.is_read and ha.resources.is_read and ha.available_nodes.is_read):
         raise Refused(
             f"cannot plan the drain of {node}: the guest list, storage.cfg or the HA status could not be read"
         )
-    targets = {name: Destination(cluster, name) for name in eligible_target_nodes(cluster) if name != node}
-    sorter = _GuestPlanner(node, options, storages, targets, stopped or {}, _unread_choices(cluster, node, ha, targets))
+    planner = _GuestPlanner(cluster, node, options, ha, stopped or {})
+    verdicts = planner.verdicts
     own = largest_first(guest for guest in inventory.guests if relocated.get(guest.vmid, guest.node) == node)
     moved = [guest for guest in inventory.guests if guest.vmid in relocated]
     for guest in moved:
-        sorter.shift_memory(guest, relocated[guest.vmid])
+        planner.shift_memory(guest, relocated[guest.vmid])
     services = {
         sid_of(guest): replace(ha.services[sid_of(guest)], node=relocated[guest.vmid])
         for guest in moved
@@ -194,92 +193,42 @@ def _judge(
     }
     managed = {guest.vmid: ha.resources.value[sid_of(guest)] for guest in own if sid_of(guest) in ha.resources.value}
     managed = {vmid: resource for vmid, resource in managed.items() if resource.state != "ignored"}
-    running = [guest for guest in own if guest.state is not GuestState.STOPPED]
     projected = replace(ha, services={**ha.services, **services})
     outcomes = forecast_drain(
-        cluster, node, projected, {sid_of(guest) for guest in own if guest.vmid in sorter.stopped}
+        cluster, node, projected, {sid_of(guest) for guest in own if guest.vmid in planner.stopped}
     )
     # HA does not consider this plan, so reserve its capacity before placing the other guests.
-    for guest in running:
-        if guest.vmid in managed:
+    for guest in own:
+        if guest.vmid in managed and guest.state is not GuestState.STOPPED:
             service = ha.services.get(sid_of(guest))
             unknown = PredictedOutcome(OutcomeKind.LEFT, node, node, runs=True)
             given_up = service is not None and service.state == "error"
-            sorter.plan_ha_guest(guest, managed[guest.vmid], None if given_up else outcomes.get(sid_of(guest), unknown))
-    stops = {guest.vmid: why for guest, why in sorter.stops}
-    if stops.keys() != sorter.stopped.keys():
+            planner.plan_ha_guest(
+                guest, managed[guest.vmid], None if given_up else outcomes.get(sid_of(guest), unknown)
+            )
+    stops = {guest.vmid: why for guest, why in verdicts.stops}
+    if stops.keys() != planner.stopped.keys():
         return _judge(cluster, node, options, ha, relocated, stops)
-    for guest in own if options.include_stopped else running:
-        if guest.vmid not in managed or guest.state is GuestState.STOPPED:
-            sorter.plan_guest(guest)
-    off = (
-        ()
-        if options.include_stopped
-        else tuple((guest.vmid, guest.known_name) for guest in own if guest.state is GuestState.STOPPED)
-    )
-    ghosts = [
-        NotMoved(vmid, "", "", f"the guest is running on {node} without a configuration file")
-        for vmid, at in inventory.running_unowned
-        if at == node
-    ]
-    return GuestVerdicts(
-        migrations=tuple(sorted(sorter.migrations, key=lambda migration: migration.vmid)),
-        by_ha=tuple(sorter.by_ha),
-        stops=tuple(sorter.stops),
-        media=tuple(sorter.media),
-        already_stopped=off,
-        blocked=(*sorter.stuck, *ghosts),
-        undecided=tuple(sorter.undecided),
-        doubts=sorter.doubts,
-        fits=sorter.fits,
-        stoppable=frozenset(sorter.stoppable),
-    )
+    for guest in own:
+        if guest.state is GuestState.STOPPED and not options.include_stopped:
+            verdicts.already_stopped.append(guest)
+        elif guest.state is GuestState.STOPPED or guest.vmid not in managed:
+            planner.plan_guest(guest)
+    why = f"the guest is running on {node} without a configuration file"
+    verdicts.blocked.extend(NotMoved(vmid, "", "", why) for vmid, at in inventory.running_unowned if at == node)
+    verdicts.migrations.sort(key=lambda migration: migration.vmid)
+    return verdicts
 
 
-def _unread_choices(cluster: Cluster, node: str, ha: HaModel, targets: Mapping[str, Destination]) -> _UnreadChoices:
-    members = cluster.membership
-    names = {members.name_of(nodeid) for nodeid in members.main.members} if members.main else set()
-    unread = sorted(names - {member.name for member in cluster.quorate_nodes} - {node})
-    by_size = ha.files is not None and ha.files.options.scheduling != BASIC
-    unsized = [name for name, target in targets.items() if by_size and not (target.place and target.place.machinery)]
-    return _UnreadChoices(
-        tuple(Doubt(name, "the cluster membership") for name in unread),
-        tuple(Doubt(name, "the memory and CPU data for the HA scheduler") for name in unsized),
-    )
-
-
-@dataclass(frozen=True, slots=True)
-class _UnreadChoices:
-    """The reasons why a guest for which no target was found might be able to leave after all.
-
-    Attributes:
-        members: cluster members that were not read, and so were not considered as targets.
-        scheduling: sources without which the node that HA chooses cannot be predicted.
-    """
-
-    members: tuple[Doubt, ...]
-    scheduling: tuple[Doubt, ...]
-
-
-@dataclass
 class _GuestPlanner:
-    """Decides on the guests of a node one at a time, and tracks the remaining capacity of the other nodes."""
+    """Adds the guests of a node to its *verdicts* one at a time, and tracks the capacity of the other nodes."""
 
-    node: str
-    options: DrainOptions
-    storages: Mapping[str, Storage]
-    targets: Mapping[str, Destination]
-    stopped: Mapping[int, str]
-    unread: _UnreadChoices
-    migrations: list[Migration] = field(default_factory=list)
-    by_ha: list[Migration] = field(default_factory=list)
-    stops: list[tuple[StoppedGuest, str]] = field(default_factory=list)
-    media: list[Medium] = field(default_factory=list)
-    stuck: list[NotMoved] = field(default_factory=list)
-    undecided: list[NotMoved] = field(default_factory=list)
-    doubts: dict[int, tuple[Doubt, ...]] = field(default_factory=dict)
-    stoppable: set[int] = field(default_factory=set)
-    fits: dict[int, Mapping[str, Fit]] = field(default_factory=dict)
+    def __init__(
+        self, cluster: Cluster, node: str, options: DrainOptions, ha: HaModel, stopped: Mapping[int, str]
+    ) -> None:
+        self.cluster, self.node, self.options, self.ha, self.stopped = cluster, node, options, ha, stopped
+        self.targets = {name: Destination(cluster, name) for name in eligible_target_nodes(cluster) if name != node}
+        self.verdicts = GuestVerdicts()
 
     def shift_memory(self, guest: Guest, node: str) -> None:
         """Count the memory of a running guest against *node* instead of the node that it is on now."""
@@ -294,7 +243,7 @@ class _GuestPlanner:
             in_error = f"the HA resource is in the error state and cannot be migrated: {PROGRAM} explain HAV-E-0003"
             if outcome is None or self.options.include_stopped:
                 why = in_error if outcome is None else "HA is shutting down the guest; wait until it has stopped"
-                self.stuck.append(NotMoved(guest.vmid, guest.type, guest.known_name, why))
+                self.verdicts.blocked.append(NotMoved(guest.vmid, guest.type, guest.known_name, why))
             return
         ejected, media = self._without_media(guest)
         if guest.vmid in self.stopped:
@@ -303,21 +252,21 @@ class _GuestPlanner:
         # A guest that is already on its way holds the lock of that migration.
         on_its_way = outcome.source != self.node and outcome.target in self.targets
         if not on_its_way and outcome.kind is not OutcomeKind.MOVES:
-            self.fits[guest.vmid] = self._fits(ejected)
+            self.verdicts.fits[guest.vmid] = self._fits(ejected)
             self._stay(guest, outcome.reason or "HA would not migrate the guest", (), settings)
             return
-        fits = self.fits[guest.vmid] = {outcome.target: Fit()} if on_its_way else self._fits(ejected)
+        fits = self.verdicts.fits[guest.vmid] = {outcome.target: Fit()} if on_its_way else self._fits(ejected)
         fit = fits.get(outcome.target, Fit(doubts=(Doubt(outcome.target, "the cluster membership", essential=True),)))
         if fit.may_try:
             self._send_by_ha(ejected, outcome, fits)
-            self.media += media
+            self.verdicts.media.extend(media)
         elif not fit.obstacles:
             self._stay(guest, fit.why, fit.doubts, settings)
         elif all(other.obstacles for other in fits.values()):
             self._stay(guest, next(iter(fits.values())).why, (), settings)
         else:
             why = f"HA would choose {outcome.target} as the target, which is not possible: {fit.why}"
-            self._stay(guest, why, self.unread.scheduling, settings)
+            self._stay(guest, why, self._scheduling_doubts(), settings)
 
     def _fits(self, guest: Guest) -> dict[str, Fit]:
         """Check an HA guest against every node. A relocated guest fits the node that it is on now."""
@@ -330,40 +279,53 @@ class _GuestPlanner:
         target = self.targets[outcome.target]
         target.reserve(guest)
         migration = target.migration(guest)
-        self.by_ha.append(replace(migration, source=self.node, tight=outcome.reason or migration.tight))
+        self.verdicts.by_ha.append(replace(migration, source=self.node, tight=outcome.reason or migration.tight))
         if doubts := open_doubts(fits.values()):
-            self.doubts[guest.vmid] = doubts
+            self.verdicts.doubts[guest.vmid] = doubts
 
     def plan_guest(self, guest: Guest) -> None:
         """Choose the target for a guest that HA does not move."""
         ejected, media = self._without_media(guest)
         settled = place_guest(ejected, self.targets.values())
         if not isinstance(settled.result, Migration):
-            self.fits[guest.vmid] = {name: target.fit(ejected) for name, target in sorted(self.targets.items())}
-            self._stay(guest, str(settled.result), settled.doubts or self.unread.members)
+            self.verdicts.fits[guest.vmid] = {
+                name: target.fit(ejected) for name, target in sorted(self.targets.items())
+            }
+            self._stay(guest, str(settled.result), settled.doubts or self._unread_members())
             return
-        self.migrations.append(settled.result)
-        self.media += media
+        self.verdicts.migrations.append(settled.result)
+        self.verdicts.media.extend(media)
         if settled.doubts:
-            self.doubts[guest.vmid] = settled.doubts
+            self.verdicts.doubts[guest.vmid] = settled.doubts
+
+    def _unread_members(self) -> list[Doubt]:
+        """Return the cluster members that were not read, and so were not considered as targets."""
+        others = sorted(set(online_nodes(self.cluster)) - {self.node})
+        return [Doubt(name, "the cluster membership") for name in others if not self.cluster.is_quorate_member(name)]
+
+    def _scheduling_doubts(self) -> list[Doubt]:
+        """Return the unread sources without which the node that HA chooses cannot be predicted."""
+        by_size = self.ha.files is not None and self.ha.files.options.scheduling != BASIC
+        unsized = (name for name, target in self.targets.items() if not (target.place and target.place.machinery))
+        return [Doubt(name, "the memory and CPU data for the HA scheduler") for name in unsized if by_size]
 
     def _stay(self, guest: Guest, why: str, doubts: Sequence[Doubt], settings: HaSettings | None = None) -> None:
         """Note that a guest stays. It is shut down only if that is allowed and it is known to be unable to leave."""
         can_shut_down = guest.state is GuestState.RUNNING and not guest.known_lock
         if doubts:
-            self.undecided.append(NotMoved(guest.vmid, guest.type, guest.known_name, Fit.of(doubts).why))
+            self.verdicts.undecided.append(NotMoved(guest.vmid, guest.type, guest.known_name, Fit.of(doubts).why))
         elif self.options.stop_rest and can_shut_down:
-            self.stops.append((StoppedGuest(guest.vmid, guest.type, guest.known_name, settings), why))
+            self.verdicts.stops.append((StoppedGuest(guest.vmid, guest.type, guest.known_name, settings), why))
         else:
-            self.stuck.append(NotMoved(guest.vmid, guest.type, guest.known_name, why))
+            self.verdicts.blocked.append(NotMoved(guest.vmid, guest.type, guest.known_name, why))
             if can_shut_down:
-                self.stoppable.add(guest.vmid)
+                self.verdicts.stoppable.add(guest.vmid)
 
     def _without_media(self, guest: Guest) -> tuple[Guest, Sequence[Medium]]:
         """Return the guest as it will be after ejecting its local images, if that is allowed, and those images."""
         if not self.options.eject or guest.conf is None or guest.type != "qemu":
             return guest, ()
-        is_local = partial(_is_local_medium, storages=self.storages)
+        is_local = partial(_is_local_medium, storages=self.cluster.storages.value)
         media = [Medium(guest.vmid, key, first_volume(value)) for key, value in guest.conf.options if is_local(value)]
         options = tuple((key, "none,media=cdrom" if is_local(value) else value) for key, value in guest.conf.options)
         return replace(guest, conf=replace(guest.conf, options=options)), media

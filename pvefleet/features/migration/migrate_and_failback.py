@@ -86,13 +86,14 @@ def recovery_row(recovery: ReplicaRecovery) -> GuestMove:
     return GuestMove(guest.vmid, guest.name, recovery.source, guest.target, None, None, guest.start, note, ())
 
 
-def migration_row(guest: Migration) -> GuestMove:
+def migration_row(guest: Migration, *, by_ha: bool = False) -> GuestMove:
     """Return the row for a guest that is migrated, which loses no data."""
     # A disk that is copied in full has no snapshot in common with the existing replicas.
     resync = f"the guest's replicas may need a full resync afterwards: {PROGRAM} replication.status"
     resync_note = resync if guest.elsewhere else ""
     note = "; ".join(part for part in (guest.estimate.note, resync_note, guest.tight) if part)
     how = "while off" if not guest.running else "short stop" if guest.type == "lxc" else "live"
+    how += ", by HA" if by_ha else ""
     return GuestMove(guest.vmid, guest.name, guest.source, guest.target, None, 0, guest.running, note, (), how=how)
 
 
@@ -439,8 +440,7 @@ class Migrate(_MigrationProcedure):
     action: ClassVar[str] = "migrate {guests} to {to}"
 
     def _row(self, guest: Migration) -> GuestMove:
-        row = migration_row(guest)
-        return replace(row, how=f"{row.how}, by HA") if guest.ha else row
+        return migration_row(guest, by_ha=bool(guest.ha))
 
 
 @dataclass(frozen=True, slots=True)

@@ -42,7 +42,7 @@ def test_drain_shuts_no_guest_down_because_a_source_timed_out(source: str) -> No
         except Refused:
             continue
 
-        assert (verdicts.stops, verdicts.blocked) == ((), ()), nodes
+        assert (verdicts.stops, verdicts.blocked) == ([], []), nodes
         moving = {guest.vmid for guest in (*verdicts.migrations, *verdicts.by_ha)}
         assert moving == {100, 102, 103, 104} or planning.plan(DRAIN, facts, ()).report.refusals, nodes
 
