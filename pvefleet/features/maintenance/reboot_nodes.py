@@ -179,19 +179,29 @@ class Reboot(Procedure[Premise]):
             unread := [node for node in self.nodes if update_need.needs_reboot(cluster, node) is None]
         ):
             raise Refused(f"it is unknown whether {listed(unread)} must be rebooted: the kernels could not be read")
-        if not self._order(cluster):
+        order = self._order(cluster)
+        if not order:
             raise NothingToDo(f"no kernel is pending on {listed(self.nodes)}")
         timers = cluster_timers(cluster)
         if timers is None:
             raise Refused("the corosync timeouts could not be read on any node")
         turns = tuple(
-            turn_of(cluster, *judged) for judged in verdicts_in_turn(cluster, self._order(cluster), self.drain_options)
+            self._turn_of(cluster, *judged) for judged in verdicts_in_turn(cluster, order, self.drain_options)
         )
-        if self.update:
-            turns = tuple(_with_lists(cluster, turn) for turn in turns)
         hold = max(_MIN_STABLE_SECONDS, 2 * (timers.worst_case - timers.token))
-        ceph = ceph_steps.state_before(cluster, self._order(cluster))
+        ceph = ceph_steps.state_before(cluster, order)
         return Premise(turns, qdevice.is_qdevice_voting(cluster).met, hold, ceph, checks_boot=True)
+
+    def _turn_of(self, cluster: Cluster, node: str, verdicts: GuestVerdicts) -> Turn:
+        """Return the turn of *node*: its drain plan, and the boot ID by which its reboot is recognized."""
+        drain, machine = plan_drain(cluster, node, verdicts), cluster.machines.get(node)
+        if machine is None:
+            raise Refused(f"the boot ID of {node} could not be read")
+        lists = update_packages.apt_update_count(cluster, node) if self.update else 0
+        if lists is None:
+            raise Refused(f"the package status of {node} could not be read")
+        rests = checks.in_maintenance(cluster, node=node).met
+        return Turn(drain, machine.boot_id, rests, lists, blocked=bool(verdicts.blocked))
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
         node = self.nodes[0] if len(self.nodes) == 1 else "the guest's node"
@@ -227,9 +237,8 @@ class Reboot(Procedure[Premise]):
             node = turn.emptied.node
             is_empty = (partial(checks.ha_guests_have_left, node=node), _is_empty(turn, premise))
             yield _before_reboot(update_packages.lists_step(node, turn.lists), turn)
-            yield _before_reboot(
-                update_packages.upgrade_step(node, turn.lists, turn.emptied.within, gate=is_empty), turn
-            )
+            upgrade = update_packages.upgrade_step(node, turn.lists).with_gate(*is_empty, timeout=turn.emptied.within)
+            yield _before_reboot(upgrade, turn)
             if premise.checks_boot:
                 yield boot_gate.check_step(node, self.accepted)
         yield self._reboot(turn, premise)
@@ -412,19 +421,3 @@ def _promises_after(turn: Turn, premise: Premise) -> tuple[GuestPromise, ...]:
 def _before_reboot(step: StepWithGoal, turn: Turn) -> StepWithGoal:
     """Return *step* so that a resumed run does not repeat it after the reboot."""
     return step.wrap_done(partial(node_outage.passes_or_rebooted, node=turn.emptied.node, since=turn.boot))
-
-
-def _with_lists(cluster: Cluster, turn: Turn) -> Turn:
-    lists = update_packages.apt_update_count(cluster, turn.emptied.node)
-    if lists is None:
-        raise Refused(f"the package status of {turn.emptied.node} could not be read")
-    return replace(turn, lists=lists)
-
-
-def turn_of(cluster: Cluster, node: str, verdicts: GuestVerdicts) -> Turn:
-    """Return the turn of *node*: its drain plan, and the boot ID by which its reboot is recognized."""
-    found = plan_drain(cluster, node, verdicts)
-    machine = cluster.machines.get(node)
-    if machine is None:
-        raise Refused(f"the boot ID of {node} could not be read")
-    return Turn(found, machine.boot_id, checks.in_maintenance(cluster, node=node).met, blocked=bool(verdicts.blocked))

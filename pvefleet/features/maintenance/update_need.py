@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from parsers.apt_get_s import PackageChange, Upgrade
+from parsers.apt_get_s import PackageChange
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.reboots import REBOOT_NOT_NEEDED
@@ -25,7 +25,7 @@ from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.maintenance import update_packages
 from pvefleet.features.maintenance.sources.packages import LISTS_AGE, PACKAGE_CHANGES, PACKAGES
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, unmet
+from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 
 READS = frozenset({PACKAGES, TASKS, UPGRADE, NEXT_BOOT, LISTS_AGE})
 _KERNEL_PACKAGE = re.compile(r"(?:proxmox|pve)-kernel-([0-9].*-pve)(?:-signed)?")
@@ -88,13 +88,7 @@ def _can_upgrade_in_place(cluster: Cluster, node: str) -> bool:
 
 
 def decision_step(
-    node: str,
-    since: int,
-    steps: Iterable[Step],
-    *,
-    reboots: bool,
-    blocked: bool = False,
-    gate: Sequence[Check] = (),
+    node: str, since: int, steps: Iterable[Step], *, reboots: bool, blocked: bool = False
 ) -> DecisionStep:
     """Return the step that decides, from the new package lists, whether the *steps* of *node* are skipped.
 
@@ -108,7 +102,7 @@ def decision_step(
     return DecisionStep(
         id=f"needed/{node}",
         title=f"include {node} only if it needs an upgrade{' or a reboot' if reboots else ''}",
-        gate=(known, *((partial(_needs_no_drain, node=node),) if blocked else ()), *gate),
+        gate=(known, *((partial(_needs_no_drain, node=node),) if blocked else ())),
         gate_timeout=_DECISION_TIMEOUT,
         skip_if=skip,
         skips=tuple(step.id for step in steps),
@@ -143,13 +137,12 @@ def _needs_no_drain(cluster: Cluster, *, node: str) -> Verdict:
 def pending_packages(cluster: Cluster, node: str) -> NodePackages:
     """Return what an upgrade of *node* would change according to its current package lists."""
     upgrade, boot = cluster.node(node).pending_upgrade.or_none, cluster.node(node).kernels.or_none
-    if upgrade is None or boot is None:
-        boot = None
-    else:
+    if upgrade is None:
+        return _node_packages(cluster, node, None, None)
+    if boot is not None:
         matches = (_KERNEL_PACKAGE.fullmatch(package.name) for package in upgrade.installs)
         boot = replace(boot, installed=(*boot.installed, *(match[1] for match in matches if match)))
-    changes = None if upgrade is None else (*upgrade.installs, *upgrade.removals)
-    return _node_packages(cluster, node, changes, upgrade, boot)
+    return _node_packages(cluster, node, (*upgrade.installs, *upgrade.removals), boot)
 
 
 def package_results(outcome: Outcome[Any], since: Mapping[str, int]) -> Details:
@@ -167,8 +160,7 @@ def package_results(outcome: Outcome[Any], since: Mapping[str, int]) -> Details:
 
 def _upgrade_result(cluster: Cluster, node: str, since: int) -> NodePackages:
     changes = _changes_made(cluster, node, update_packages.upgrade_number(since))
-    host = cluster.node(node)
-    return _node_packages(cluster, node, changes, host.pending_upgrade.or_none, host.kernels.or_none)
+    return _node_packages(cluster, node, changes, cluster.node(node).kernels.or_none)
 
 
 def _changes_made(cluster: Cluster, node: str, number: int) -> tuple[PackageChange, ...] | None:
@@ -182,12 +174,9 @@ def _changes_made(cluster: Cluster, node: str, number: int) -> tuple[PackageChan
 
 
 def _node_packages(
-    cluster: Cluster,
-    node: str,
-    changes: tuple[PackageChange, ...] | None,
-    upgrade: Upgrade | None,
-    boot: NextBoot | None,
+    cluster: Cluster, node: str, changes: tuple[PackageChange, ...] | None, boot: NextBoot | None
 ) -> NodePackages:
+    upgrade = cluster.node(node).pending_upgrade.or_none
     return NodePackages(
         node=node,
         changes=None if changes is None else tuple(sorted(changes, key=lambda change: change.name)),

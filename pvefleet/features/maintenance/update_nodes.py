@@ -147,15 +147,9 @@ class Update(Procedure[UpdatePremise]):
         decisions, steps = list[Step](), list[Step]()
         for turn in premise.turns:
             turn_steps = list(self._turn(turn, premise))
+            decision = update_need.decision_step(turn.node, turn.lists, turn_steps, reboots=False)
             # The new lists may bring a corosync upgrade. Stop for that before the first node is upgraded.
-            decision = update_need.decision_step(
-                turn.node,
-                turn.lists,
-                turn_steps,
-                reboots=False,
-                gate=(self._corosync_gate(turn),),
-            )
-            decisions.append(decision)
+            decisions.append(decision.with_gate(self._corosync_gate(turn)))
             steps += turn_steps
         yield Lane((lists, *decisions, *steps))
 
@@ -187,15 +181,14 @@ class Update(Procedure[UpdatePremise]):
         yield update_packages.lists_step(node, turn.lists)
         loses_quorum = any(risk.startswith(f"{RESTART_LOSES_QUORUM}:") for risk in self.accepted)
         expects = (
+            *expected_findings.upgrade(node),
             Expected((UNREACHABLE_BUT_MEMBER,), node),
             Expected((NO_CRM_MASTER, *((QUORUM_LOST,) if loses_quorum else ()))),
         )
-        yield update_packages.upgrade_step(
-            node,
-            turn.lists,
-            _GATE_TIMEOUT,
-            gate=gate,
-            settled=(*_HEALTHY, *((qdevice.is_qdevice_voting,) if premise.qdevice else ())),
+        upgrade = update_packages.upgrade_step(node, turn.lists).with_gate(*gate, timeout=_GATE_TIMEOUT)
+        yield replace(
+            upgrade,
+            settled=(*upgrade.settled, *_HEALTHY, *((qdevice.is_qdevice_voting,) if premise.qdevice else ())),
             steady=cluster_health.ring_ids,
             stable_for=premise.stable_for,
             expects=expects,
@@ -210,7 +203,7 @@ class Update(Procedure[UpdatePremise]):
             ),
             timeout=_SERVICES_TIMEOUT,
             on_resume=OnResume.TRUST_JOURNAL,
-            expects=(*expected_findings.upgrade(node), *expects),
+            expects=expects,
         )
         yield from guest_state.verification_step(turn.promises, id=f"verify/{node}")
 

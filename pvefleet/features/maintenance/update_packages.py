@@ -6,10 +6,11 @@ again on each node immediately before its own upgrade.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 
-from parsers.apt_get_s import PackageChange, Upgrade
+from parsers.apt_get_s import PackageChange
 from pvefleet.core.advice import Fix, NextStep, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.reboots import (
@@ -24,7 +25,6 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.core.versions import version_numbers
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.commands import Command
-from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.steps import ActionStep, Diagnosis
 from pvefleet.engine.transfer_watch import migrations_from
 from pvefleet.facts.runs.detached import FOLDER
@@ -104,37 +104,39 @@ def apt_update_count(cluster: Cluster, node: str) -> int | None:
 def findings(cluster: Cluster, nodes: tuple[str, ...]) -> Iterator[Finding]:
     """Yield what blocks the upgrades according to the current package lists, and the packages that would be removed."""
     for node in (member for member in cluster.responding_nodes if member.name in nodes):
-        state, upgrade = node[PACKAGES].or_none, node.pending_upgrade.or_none
+        state = node[PACKAGES].or_none
         if state and state.half_done:
             yield PACKAGES_PARTLY_INSTALLED.finding(node.name, _partial_install_message(node.name, state))
-        elif upgrade is None:
-            yield UPGRADE_NOT_SIMULATED.finding(node.name, _unknown(node))
-        elif _removes_proxmox(upgrade):
-            yield UPGRADE_REMOVES_PROXMOX.finding(node.name, f"an upgrade of {node.name} would remove {_ESSENTIAL}")
-        elif major := _major(upgrade):
-            yield UPGRADE_IS_MAJOR.finding(node.name, _other_release(node.name, major))
-        elif upgrade.removals:
-            names = [package.name for package in upgrade.removals]
-            yield UPGRADE_REMOVES_PACKAGES.finding(
-                node.name, f"an upgrade of {node.name} would remove {listed(names, _MAX_NAMED)}"
-            )
+        elif blocker := _simulation_blocker(node):
+            yield blocker
+        elif names := [package.name for package in node.pending_upgrade.value.removals]:
+            message = f"an upgrade of {node.name} would remove {listed(names, _MAX_NAMED)}"
+            yield UPGRADE_REMOVES_PACKAGES.finding(node.name, message)
+
+
+def _simulation_blocker(node: ClusterNode) -> Finding | None:
+    """Return a finding unless the simulated upgrade keeps Proxmox VE installed in its major release."""
+    name, seen = node.name, node.pending_upgrade
+    if not seen.is_read:
+        cause = seen.problem.message if seen.problem and seen.was_polled else "apt was not run"
+        return UPGRADE_NOT_SIMULATED.finding(name, f"could not simulate the upgrade of {name}: {cause}")
+    if any(package.name == _ESSENTIAL for package in seen.value.removals):
+        return UPGRADE_REMOVES_PROXMOX.finding(name, f"an upgrade of {name} would remove {_ESSENTIAL}")
+    if major := next(filter(_changes_major_release, seen.value.installs), None):
+        message = f"an upgrade of {name} would change the major release: {major.name} {major.old} to {major.new}"
+        return UPGRADE_IS_MAJOR.finding(name, message)
+    return None
 
 
 def upgrade_is_allowed(cluster: Cluster, *, node: str) -> Verdict:
     """Check that no package is partially installed, and that Proxmox VE stays installed in its major release."""
-    seen = cluster.responding_node(node)
     state = cluster.node(node)[PACKAGES].or_none
-    if seen is None or state is None:
+    if state is None:
         return unmet(f"the package status of {node} could not be read")
     if state.half_done:
         return failed_permanently(_repair_message(node, state))
-    upgrade = seen.pending_upgrade.or_none
-    if upgrade is None:
-        return unmet(_unknown(seen))
-    if _removes_proxmox(upgrade):
-        return failed_permanently(f"an upgrade of {node} would remove {_ESSENTIAL}")
-    major = _major(upgrade)
-    return failed_permanently(_other_release(node, major)) if major else MET
+    blocker = _simulation_blocker(cluster.node(node))
+    return Verdict(False, blocker.message, final=blocker.code != UPGRADE_NOT_SIMULATED) if blocker else MET
 
 
 def _allowed_by_new_lists(cluster: Cluster, *, node: str) -> Verdict:
@@ -209,22 +211,10 @@ def apt_log_hint(verb: str, nodes: tuple[str, ...]) -> Iterator[NextStep]:
 
 def apt_update_step(since: Mapping[str, int]) -> ActionStep:
     """Return the step that runs ``apt-get update`` on all nodes and checks that all of them may be upgraded."""
-    nodes = tuple(since)
-    return ActionStep(
-        id="lists",
-        title=f"run apt-get update on {', '.join(nodes)} and simulate the upgrade",
-        gate=tuple(partial(detached_tasks.is_not_running, node=node, task=LISTS) for node in nodes),
-        act=tuple(_read_lists(node, number + 1) for node, number in since.items()),
-        parallel=True,
-        done=tuple(partial(_lists_are_new, node=node, number=number + 1) for node, number in since.items()),
-        settled=(
-            *(_lists_update_succeeded(node, number + 1) for node, number in since.items()),
-            *(partial(_allowed_by_new_lists, node=node) for node in nodes),
-        ),
-        watch=tuple(detached.watch_task(node, LISTS) for node in nodes),
-        timeout=_LISTS_SECONDS,
-        atomic=True,
-    )
+    title = f"run apt-get update on {', '.join(since)} and simulate the upgrade"
+    step = _lists_step("lists", title, {node: number + 1 for node, number in since.items()})
+    allowed = (partial(_allowed_by_new_lists, node=node) for node in since)
+    return replace(step, parallel=True, settled=(*step.settled, *allowed), atomic=True)
 
 
 def upgrade_number(since: int) -> int:
@@ -234,44 +224,31 @@ def upgrade_number(since: int) -> int:
 
 def lists_step(node: str, since: int) -> ActionStep:
     """Return the step that updates a node's package lists once more, just before its upgrade."""
-    number = upgrade_number(since)
+    return _lists_step(f"lists/{node}", f"run apt-get update on {node}", {node: upgrade_number(since)})
+
+
+def _lists_step(id: str, title: str, numbers: Mapping[str, int]) -> ActionStep:
+    """Return a step that runs ``apt-get update``. *numbers* has the value of each node's counter afterwards."""
+    done = {node: partial(_lists_are_new, node=node, number=number) for node, number in numbers.items()}
     return ActionStep(
-        id=f"lists/{node}",
-        title=f"run apt-get update on {node}",
-        gate=(partial(detached_tasks.is_not_running, node=node, task=LISTS),),
-        act=(_read_lists(node, number),),
-        done=(partial(_lists_are_new, node=node, number=number),),
-        settled=(_lists_update_succeeded(node, number),),
-        watch=(detached.watch_task(node, LISTS),),
+        id=id,
+        title=title,
+        gate=tuple(partial(detached_tasks.is_not_running, node=node, task=LISTS) for node in numbers),
+        act=tuple(_read_lists(node, number) for node, number in numbers.items()),
+        done=tuple(done.values()),
+        settled=tuple(partial(_apt_succeeded, node=node, task=LISTS, done=done[node]) for node in numbers),
+        watch=tuple(detached.watch_task(node, LISTS) for node in numbers),
         timeout=_LISTS_SECONDS,
     )
 
 
-def upgrade_step(
-    node: str,
-    since: int,
-    gate_timeout: float,
-    *,
-    gate: Sequence[Check],
-    settled: Sequence[Check] = (),
-    steady: Callable[[Cluster], Hashable] | None = None,
-    stable_for: float = 0.0,
-    expects: Sequence[Expected] = (),
-) -> ActionStep:
-    """Return the step that upgrades a node's packages. The keyword arguments add to the step's own fields.
-
-    The step waits up to *gate_timeout* seconds for *gate*, the checks that the node is ready.
-    """
+def upgrade_step(node: str, since: int) -> ActionStep:
+    """Return the step that upgrades a node's packages. The caller adds the gate that the node is ready."""
     number = upgrade_number(since)
     return ActionStep(
         id=f"upgrade/{node}",
         title=f"upgrade the packages on {node}",
-        gate=(
-            partial(detached_tasks.is_not_running, node=node, task=UPGRADE),
-            partial(upgrade_is_allowed, node=node),
-            *gate,
-        ),
-        gate_timeout=gate_timeout,
+        gate=(partial(detached_tasks.is_not_running, node=node, task=UPGRADE), partial(upgrade_is_allowed, node=node)),
         gate_transfers=migrations_from(node),
         act=(
             detached.start(
@@ -287,13 +264,10 @@ def upgrade_step(
             partial(_upgrade_succeeded, node=node, number=number),
             cluster_health.is_complete_or_standalone,
             partial(cluster_health.is_pmxcfs_writable, node=node),
-            *settled,
         ),
-        steady=steady,
-        stable_for=stable_for,
         watch=(detached.watch_task(node, UPGRADE),),
         timeout=_UPGRADE_SECONDS,
-        expects=(*expected_findings.upgrade(node), *expects),
+        expects=expected_findings.upgrade(node),
         diagnosis=Diagnosis(partial(_partial_install_fix, node=node)),
     )
 
@@ -306,10 +280,6 @@ def _partial_install_fix(cluster: Cluster, *, node: str) -> Fix:
     return (native_step(f"Complete the installation on {node}", _REPAIR_COMMAND, node=node),)
 
 
-def _lists_update_succeeded(node: str, number: int) -> Check:
-    return partial(_apt_succeeded, node=node, task=LISTS, done=partial(_lists_are_new, node=node, number=number))
-
-
 def _read_lists(node: str, number: int) -> Command:
     argv = ("/bin/sh", "-c", _READ_LISTS, "pvefleet-lists", _log(LISTS), str(number), LISTS_READ)
     return detached.start(node, LISTS, argv, seconds=_LISTS_SECONDS, note="apt-get update --error-on=any")
@@ -319,34 +289,15 @@ def _log(task: str) -> str:
     return f"{FOLDER}/{task}/log"
 
 
-def _removes_proxmox(upgrade: Upgrade) -> bool:
-    return any(package.name == _ESSENTIAL for package in upgrade.removals)
-
-
-def _major(upgrade: Upgrade) -> PackageChange | None:
-    """Return a package that would change to another major release of Proxmox VE or Ceph, or None."""
-    relevant = (
-        package
-        for package in upgrade.installs
-        if package.name in (_ESSENTIAL, "pve-manager") or package.name.startswith("ceph")
-    )
-    return next(
-        (
-            package
-            for package in relevant
-            if package.old and package.new and _release(package.old) != _release(package.new)
-        ),
-        None,
-    )
+def _changes_major_release(package: PackageChange) -> bool:
+    """Return whether the package would change to another major release of Proxmox VE or Ceph."""
+    is_relevant = package.name in (_ESSENTIAL, "pve-manager") or package.name.startswith("ceph")
+    return bool(is_relevant and package.old and package.new and _release(package.old) != _release(package.new))
 
 
 def _release(version: str) -> tuple[int, ...]:
     """Return the major release of a version, which may begin with an epoch."""
     return version_numbers(version.rpartition(":")[2])[:1]
-
-
-def _other_release(node: str, change: PackageChange) -> str:
-    return f"an upgrade of {node} would change the major release: {change.name} {change.old} to {change.new}"
 
 
 def _partial_install_message(node: str, state: PackageState) -> str:
@@ -355,8 +306,3 @@ def _partial_install_message(node: str, state: PackageState) -> str:
 
 def _repair_message(node: str, state: PackageState) -> str:
     return f"{_partial_install_message(node, state)}; complete the installation on {node}: {_REPAIR_COMMAND}"
-
-
-def _unknown(node: ClusterNode) -> str:
-    problem = node.pending_upgrade.problem if node.pending_upgrade.was_polled else None
-    return f"could not simulate the upgrade of {node.name}: {problem.message if problem else 'apt was not run'}"
