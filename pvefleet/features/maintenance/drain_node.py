@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.finding import Finding
@@ -40,6 +41,8 @@ from pvefleet.model.verdict import Check
 class EmptyNode(Procedure[DrainPlan]):
     """The base of the procedures that move all guests off one node."""
 
+    powers_off: ClassVar[bool] = False
+
     node: str
     stop_rest: bool = False
     eject: bool = False
@@ -54,6 +57,10 @@ class EmptyNode(Procedure[DrainPlan]):
 
     def premise(self, cluster: Cluster) -> DrainPlan:
         return plan_drain(cluster, self.node, guest_verdicts(cluster, self.node, self.drain_options))
+
+    def impact(self, premise: DrainPlan, cluster: Cluster) -> tuple[str, ...]:
+        stalled = stalled_guests(cluster, (premise,), powers_off=self.powers_off)
+        return drain_impact((premise,), until="node.undrain", stalled=stalled)
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,33 +91,22 @@ class Drain(EmptyNode):
 
     def _lanes(self, premise: DrainPlan) -> Iterator[Lane]:
         """Yield one lane for the HA steps, which ends when the HA guests have left, and one for each non-HA guest."""
-        node = premise.node
-        media = node_steps.media_by_guest(premise.media)
-        first = [
-            node_steps.eject_step(guest_media, node) for vmid, guest_media in media.items() if vmid not in premise.going
-        ]
+        ejects = {medium.vmid: node_steps.eject_step(premise, medium.vmid) for medium in premise.media}
+        first = [step for vmid, step in ejects.items() if vmid not in premise.going]
         first += [step for guest in premise.stops if guest.ha for step in stop_steps.stop_steps(guest, premise)]
         first += node_steps.suspend_steps(premise)
         if not premise.without_maintenance:
             first.append(node_steps.maintenance_step(premise))
-        if premise.promises:
-            wait = node_steps.wait_for_ha_step(premise)
-        else:
-            # No verification follows.
-            wait = node_steps.wait_for_ha_step(premise, done=(_is_empty(premise),))
+        # Without promises, no verification follows.
+        wait = node_steps.wait_for_ha_step(premise, done=() if premise.promises else (_is_empty(premise),))
         yield Lane((*first, wait))
         for stopped in premise.stops:
             if stopped.ha is None:
                 yield Lane(stop_steps.stop_steps(stopped, premise))
         for migration in premise.migrations:
             lane = node_steps.migration_lane(migration, premise.pve_names)
-            before = (node_steps.eject_step(media[migration.vmid], node),) if migration.vmid in media else ()
+            before = (ejects[migration.vmid],) if migration.vmid in ejects else ()
             yield replace(lane, steps=(*before, *lane.steps))
-
-    def impact(self, premise: DrainPlan, cluster: Cluster) -> tuple[str, ...]:
-        return drain_impact(
-            (premise,), until="node.undrain", stalled=stalled_guests(cluster, (premise,), powers_off=False)
-        )
 
     def run_details(self, outcome: Outcome[DrainPlan]) -> Details:
         return Details(guests=tuple(map(migration_row, outcome.premise.migrations)) if outcome.done else ())

@@ -10,7 +10,9 @@ from pvefleet.core.findings.drain import REBOOT_LOSES_QUORUM, RUNNING_ON_TARGET_
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import BASE
+from pvefleet.engine.procedure import Traits
 from pvefleet.features.corosync.restart_corosync import is_two_node_without_qdevice
+from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.maintenance import ceph_steps
 from pvefleet.features.maintenance.drain_plan import findings_in_turn
 from pvefleet.features.maintenance.options import DrainOptions
@@ -18,8 +20,15 @@ from pvefleet.model import cluster_health
 from pvefleet.model.advice.votes import missing_votes_fix
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum import votes
+from pvefleet.model.quorum.expected_votes import online_nodes
 from pvefleet.model.verdict import MET, Check, Verdict, first_unmet, unmet
 
+TRAITS = Traits(
+    depends_on=("quorum", "version", "guest_processes"),
+    members_only=True,
+    edits_cluster_files=False,
+    step_guard=with_provider_gate,
+)
 _DELAY_SECONDS = 3
 """The delay in seconds before a node goes down, so that the SSH session that requested it can end first."""
 _DELAYED = ("systemd-run", "--quiet", f"--on-active={_DELAY_SECONDS}", "--timer-property=AccuracySec=100ms")
@@ -112,12 +121,10 @@ def no_return_advice(node: str) -> Fix:
 
 def is_offline(cluster: Cluster, *, node: str) -> Verdict:
     """Check that *node* no longer responds and that the other nodes have formed a membership without it."""
-    if any(member.name == node for member in cluster.responding_nodes):
+    if cluster.responding_node(node):
         return unmet(f"{node} is still reachable")
-    members = cluster.membership
-    peer = members.by_name(node)
-    is_member = members.main is not None and peer is not None and peer.nodeid in members.main.members
-    return unmet(f"{node} is still in the corosync membership") if is_member or members.main is None else MET
+    may_be_member = cluster.membership.main is None or node in online_nodes(cluster)
+    return unmet(f"{node} is still in the corosync membership") if may_be_member else MET
 
 
 def reboot(node: str) -> Command:

@@ -113,24 +113,10 @@ def wait_for_ha_step(premise: DrainPlan, *, done: Sequence[Check] = ()) -> Verif
 def suspend_steps(premise: DrainPlan, *, restored_in_lane: bool = False) -> tuple[ActionStep, ...]:
     """Return the steps that suspend the HA rules that block the drain.
 
-    *restored_in_lane* means that :func:`restore_steps` follow in the same lane.
+    *restored_in_lane* means that :func:`.rule_steps.restore_steps` follow in the same lane.
     """
-    node, pve_name = premise.node, premise.pve_names[premise.node]
     return tuple(
-        rule_steps.suspend_step(
-            rule, node, pve_name, premise.through, premise.within, restored_in_lane=restored_in_lane
-        )
-        for rule in premise.suspended
-    )
-
-
-def restore_steps(premise: DrainPlan) -> tuple[Step, ...]:
-    """Return the steps that revert :func:`suspend_steps`."""
-    node, pve_name = premise.node, premise.pve_names[premise.node]
-    return tuple(
-        step
-        for rule in premise.suspended
-        for step in rule_steps.restore_steps(rule, node, pve_name, premise.through, premise.within)
+        rule_steps.suspend_step(rule, premise, restored_in_lane=restored_in_lane) for rule in premise.suspended
     )
 
 
@@ -182,7 +168,7 @@ def _arrived_or_rolled_back(cluster: Cluster, *, checks: tuple[Check, ...], migr
 
 def eject_steps(premise: DrainPlan) -> list[ActionStep]:
     """Return the steps that eject the local ISO images of all VMs."""
-    return [eject_step(media, premise.node) for media in media_by_guest(premise.media).values()]
+    return [eject_step(premise, vmid) for vmid in dict.fromkeys(medium.vmid for medium in premise.media)]
 
 
 def migration_steps(premise: DrainPlan) -> list[StepWithGoal]:
@@ -191,17 +177,9 @@ def migration_steps(premise: DrainPlan) -> list[StepWithGoal]:
     return [step for step in steps_of(lanes) if not isinstance(step, DecisionStep)]
 
 
-def media_by_guest(media: Iterable[Medium]) -> Mapping[int, tuple[Medium, ...]]:
-    """Group *media* by the VM whose drives hold them."""
-    found: dict[int, tuple[Medium, ...]] = {}
-    for medium in media:
-        found[medium.vmid] = (*found.get(medium.vmid, ()), medium)
-    return found
-
-
-def eject_step(media: Sequence[Medium], node: str) -> ActionStep:
-    """Return the step that ejects *media* from the drives of one VM."""
-    vmid = media[0].vmid
+def eject_step(premise: DrainPlan, vmid: int) -> ActionStep:
+    """Return the step that ejects the local ISO images of one VM."""
+    node, media = premise.node, [medium for medium in premise.media if medium.vmid == vmid]
     return ActionStep(
         id=f"eject/{vmid}",
         title=f"eject the local ISO image {', '.join(medium.name for medium in media)} from VM {vmid}",
@@ -211,20 +189,17 @@ def eject_step(media: Sequence[Medium], node: str) -> ActionStep:
             for medium in media
         ),
         targets=(Target(vmid),),
-        done=(
-            partial(checks.passes_or_guest_left, checks=(partial(_ejected, media=tuple(media)),), node=node, vmid=vmid),
-        ),
+        done=(partial(checks.passes_or_guest_left, checks=(partial(_ejected, media=media),), node=node, vmid=vmid),),
         timeout=_HA_TIMEOUT,
     )
 
 
 def _ejected(cluster: Cluster, *, media: Sequence[Medium]) -> Verdict:
-    confs = {guest.vmid: guest.conf for guest in cluster.guests}
     for medium in media:
-        conf = confs.get(medium.vmid)
-        if conf is None:
+        guest = cluster.guests_by_vmid.get(medium.vmid)
+        if guest is None or guest.conf is None:
             return unmet(f"the configuration of guest {medium.vmid} could not be read")
-        if (conf.get(medium.drive) or "").startswith(medium.name):
+        if (guest.conf.get(medium.drive) or "").startswith(medium.name):
             return unmet(f"{medium.name} is still in drive {medium.drive} of VM {medium.vmid}")
     return MET
 

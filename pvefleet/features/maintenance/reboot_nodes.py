@@ -19,7 +19,7 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import expected_findings
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
+from pvefleet.engine.procedure import NothingToDo, Procedure
 from pvefleet.engine.reports.runs import Details, RunState
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.state_machine import Phase
@@ -27,7 +27,6 @@ from pvefleet.engine.steps import ActionStep, Step, StepWithGoal
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS, migrations_from
 from pvefleet.facts.section import Reads
 from pvefleet.features.guests.steps import guest_state
-from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import disarm_steps
 from pvefleet.features.maintenance import (
@@ -37,6 +36,7 @@ from pvefleet.features.maintenance import (
     node_outage,
     node_steps,
     provider_checks,
+    rule_steps,
     stop_steps,
     unplanned_guests,
     update_need,
@@ -112,12 +112,7 @@ class Reboot(Procedure[Premise]):
     """
 
     name = "node.reboot"
-    traits = Traits(
-        depends_on=("quorum", "version", "guest_processes"),
-        members_only=True,
-        edits_cluster_files=False,
-        step_guard=with_provider_gate,
-    )
+    traits = node_outage.TRAITS
 
     nodes: tuple[str, ...]
     stop_rest: bool = False
@@ -297,7 +292,9 @@ class Reboot(Procedure[Premise]):
             as_planned = partial(checks.is_in_planned_state, migration=migration)
             step = node_steps.migrate_back_step(migration, drain.pve_names, allow_maintenance=turn.rests)
             yield step.with_gate(as_planned)
-        yield from node_steps.restore_steps(drain)
+        pve_name = drain.pve_names[drain.node]
+        for rule in drain.suspended:
+            yield from rule_steps.restore_steps(rule, drain.node, pve_name, drain.through, drain.within)
 
     def _reboot(self, turn: Turn, premise: Premise) -> ActionStep:
         node = turn.emptied.node

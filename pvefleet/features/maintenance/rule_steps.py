@@ -24,6 +24,7 @@ from pvefleet.features.ha.estimate import estimate_placement, move_findings
 from pvefleet.features.ha.forecast import OutcomeKind
 from pvefleet.features.ha.suspended_rules import SuspendedRule, is_suspended, split_comment, with_suspended
 from pvefleet.features.maintenance.checks import repeated_migration_failure
+from pvefleet.features.maintenance.drain_plan import DrainPlan
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_conflicts import Constraint
@@ -37,17 +38,10 @@ RETURN_TIMEOUT = 1800.0
 """The default for the seconds in which HA brings the guests of a rule back."""
 
 
-def suspend_step(
-    rule: SuspendedRule,
-    node: str,
-    pve_name: str,
-    through: str,
-    return_timeout: float,
-    *,
-    restored_in_lane: bool = False,
-) -> ActionStep:
-    """Return the step that suspends *rule* for the drain of *node*. ``run.undo`` and ``run.clean`` restore the rule."""
-    restore, _ = restore_steps(rule, node, pve_name, through, return_timeout)
+def suspend_step(rule: SuspendedRule, drain: DrainPlan, *, restored_in_lane: bool) -> ActionStep:
+    """Return the step that suspends *rule* for a drain. ``run.undo`` and ``run.clean`` restore the rule."""
+    node, pve_name, through = drain.node, drain.pve_names[drain.node], drain.through
+    restore, _ = restore_steps(rule, node, pve_name, through, drain.within)
     option = "--restricted=0" if rule.is_group else "--disable=1"
     gate: tuple[Check, ...] = (
         partial(cluster_health.is_pmxcfs_writable, node=through),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
+from typing import ClassVar
 
 from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.finding import Finding
@@ -12,15 +13,13 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import expected_findings
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
-from pvefleet.engine.procedure import Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.transfer_watch import migrations_from
 from pvefleet.features.guests.steps import guest_state
-from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.maintenance import ceph_steps, checks, node_outage, node_steps, stop_steps, unplanned_guests
 from pvefleet.features.maintenance.drain_node import EmptyNode
-from pvefleet.features.maintenance.drain_plan import DrainPlan, drain_impact, stalled_guests
+from pvefleet.features.maintenance.drain_plan import DrainPlan
 from pvefleet.features.migration.destination import PLAN_READS
 from pvefleet.model import cluster_health
 from pvefleet.model.ceph import health as ceph_health
@@ -35,12 +34,8 @@ class Shutdown(EmptyNode):
     """Drain a node and power it off. The options are those of :class:`.maintenance.reboot_nodes.Reboot`."""
 
     name = "node.shutdown"
-    traits = Traits(
-        depends_on=("quorum", "version", "guest_processes"),
-        members_only=True,
-        edits_cluster_files=False,
-        step_guard=with_provider_gate,
-    )
+    traits = node_outage.TRAITS
+    powers_off: ClassVar[bool] = True
     reads = PLAN_READS | ceph_steps.READS
 
     here: str = ""
@@ -83,11 +78,6 @@ class Shutdown(EmptyNode):
         running = [promise for promise in premise.promises if promise.running]
         verify = guest_state.verification_step(running, id=f"verify/{self.node}")
         yield Lane((*emptying, noout, self._off(premise), *verify))
-
-    def impact(self, premise: DrainPlan, cluster: Cluster) -> tuple[str, ...]:
-        return drain_impact(
-            (premise,), until="node.undrain", stalled=stalled_guests(cluster, (premise,), powers_off=True)
-        )
 
     def _off(self, premise: DrainPlan) -> ActionStep:
         return ActionStep(

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from functools import partial
 
 from pvefleet.core.advice import Fix, pvefleet_step
+from pvefleet.core.formatting import selector_for
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
@@ -77,17 +79,13 @@ def _removal_fix(cluster: Cluster, *, node: str, vmids: Sequence[int], targets: 
     if strays := [vmid for vmid in vmids if vmid not in known or known[vmid].node != node]:
         text = f"{node} does not own {gates.format_vmids(strays)}; find and stop the stray process"
         return (pvefleet_step(text, TaskCall("cluster.check")),)
-    shut_down = partial(pvefleet_step, f"shut down {gates.format_vmids(vmids)}", _command("guest.shutdown", vmids))
+    shut_down = pvefleet_step(f"shut down {gates.format_vmids(vmids)}", TaskCall("guest.shutdown", selector_for(vmids)))
     eligible = set(gates.eligible_target_nodes(cluster)) - {node}
     for target in (name for group in targets for name in sorted(eligible.intersection(group))):
         place = [Destination(cluster, target)]
         results = (place_guest(guest, place).result for guest in largest_first(known[vmid] for vmid in vmids))
         if moved := sorted(move.vmid for move in results if isinstance(move, Migration) and not move.unverified):
             text = f"migrate {gates.format_vmids(moved)} to {target}"
-            migrate = pvefleet_step(text, _command("guest.migrate", moved).plus(target))
-            return shut_down(condition="If a downtime is acceptable"), migrate
-    return (shut_down(),)
-
-
-def _command(task: str, vmids: Sequence[int]) -> TaskCall:
-    return TaskCall(task, ",".join(map(str, vmids)))
+            migrate = pvefleet_step(text, TaskCall("guest.migrate", selector_for(moved), target))
+            return replace(shut_down, condition="If a downtime is acceptable"), migrate
+    return (shut_down,)
