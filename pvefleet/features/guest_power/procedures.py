@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, ClassVar
@@ -39,7 +39,7 @@ from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
-from pvefleet.features.guest_power import checks, other_site, provider_checks, steps
+from pvefleet.features.guest_power import checks, other_site, steps
 from pvefleet.features.guest_power.impact import impact_lines, labels
 from pvefleet.features.guest_power.obstacles import (
     Assessment,
@@ -55,8 +55,9 @@ from pvefleet.features.guests.backup.other_site import require_not_held
 from pvefleet.features.guests.backup.restore_tests import is_test_guest
 from pvefleet.features.guests.findings import outside_guest_findings, outside_owner_findings
 from pvefleet.features.guests.placement.volume_fit import unlisted_storage_findings
+from pvefleet.features.guests.provider_findings import StartRanks, guest_stop_findings, guest_stop_impact
 from pvefleet.features.guests.selection import SelectedGuests, select_guests
-from pvefleet.features.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
+from pvefleet.features.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_rank
 from pvefleet.features.guests.steps import power_tasks
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.features.guests.steps.guest_marks import is_lock_timeout
@@ -127,7 +128,14 @@ class ChangePower(Procedure[Premise]):
         if self.action in (Action.START, Action.REBOOT):
             yield from unlisted_storage_findings(facts, selection.guests)
         pending = assess(facts, selection.guests, self.action, self.accepted) if self.accepted else assessment
-        yield from provider_checks.outage_findings(facts, {guest.vmid for guest in pending.pending}, self.action)
+        yield from guest_stop_findings(facts, *self._outage(pending.pending))
+
+    def _outage(self, guests: Sequence[PowerGuest]) -> tuple[Collection[int], StartRanks]:
+        """Return the guests that go down, and the ranks of those that stay off."""
+        if self.action is Action.REBOOT:
+            return {guest.vmid for guest in guests}, {}
+        ranks = {guest.vmid: start_rank(guest.startup.order) for guest in guests if self.action.powers_off}
+        return ranks.keys(), ranks
 
     def premise(self, cluster: Cluster) -> Premise:
         selection = self.select(cluster)
@@ -189,7 +197,7 @@ class ChangePower(Procedure[Premise]):
         return steps.power_lanes(premise, self.action, self.timeout)
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
-        stalled = provider_checks.outage_impact(cluster, {guest.vmid for guest in premise.guests}, self.action)
+        stalled = guest_stop_impact(cluster, *self._outage(premise.guests))
         return (*self.notes, *impact_lines(cluster, premise, self.action), *stalled)
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.drain import REBOOT_LOSES_QUORUM, STORAGE_GOES_DOWN
 from pvefleet.core.findings.drill import STORAGE_LOST_WITH_NODE
 from pvefleet.core.findings.totem import QUORUM_WOULD_BE_LOST
+from pvefleet.core.formatting import selector_for
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.providers import Outage, keeps_quorum, outage_of
 from pvefleet.features.guests.steps.downtime import impact_line
@@ -18,6 +19,8 @@ from pvefleet.model.advice.votes import missing_votes_fix
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 
+StartRanks = Mapping[int, tuple[bool, int]]
+"""The startup rank of each guest that a plan switches off. The highest rank is stopped first."""
 _MOVE_QNETD = (
     manual_step("Run the QNetd server on a host outside the cluster, and set up the QDevice again with that host"),
     pvefleet_step("Show the current QDevice", TaskCall("cluster.qdevice-status")),
@@ -37,24 +40,40 @@ def running_dependents(cluster: Cluster, outage: Outage, stopped: Collection[int
     ]
 
 
-def guest_stop_findings(cluster: Cluster, vmids: Collection[int]) -> Iterator[Finding]:
-    """Yield the findings of a plan that stops or restarts the running guests *vmids*, in no particular order."""
+def guest_stop_findings(cluster: Cluster, vmids: Collection[int], ranks: StartRanks | None = None) -> Iterator[Finding]:
+    """Yield the findings of a plan that stops or restarts the running guests *vmids*, in any order or by *ranks*."""
     if vmids:
         outage = outage_of(cluster, vmids=vmids)
-        yield from planned_storage_findings(outage, running_dependents(cluster, outage))
+        yield from planned_storage_findings(outage, _stalled_guests(cluster, outage, ranks))
         yield from planned_quorum_findings(cluster, outage)
 
 
-def guest_stop_impact(cluster: Cluster, vmids: Collection[int]) -> tuple[str, ...]:
+def guest_stop_impact(cluster: Cluster, vmids: Collection[int], ranks: StartRanks | None = None) -> tuple[str, ...]:
     """Return the line of such a plan that names the guests whose storage goes down."""
-    return planned_storage_impact(running_dependents(cluster, outage_of(cluster, vmids=vmids))) if vmids else ()
+    return planned_storage_impact(_stalled_guests(cluster, outage_of(cluster, vmids=vmids), ranks)) if vmids else ()
+
+
+def _stalled_guests(cluster: Cluster, outage: Outage, ranks: StartRanks | None) -> list[Guest]:
+    """Return the dependents of *outage*, except the guests that are off before the first provider stops."""
+    if not (ranks and outage.storages):
+        return running_dependents(cluster, outage)
+    providers = {provider.vmid for provider in outage.storages.values()}
+    first_provider = max(rank for vmid, rank in ranks.items() if vmid in providers)
+    return running_dependents(cluster, outage, {vmid for vmid, rank in ranks.items() if rank > first_provider})
+
+
+def power_off_findings(cluster: Cluster, node: str) -> Iterator[Finding]:
+    """Yield a finding for each storage that the running guests of other nodes lose if the power of *node* is cut."""
+    outage = outage_of(cluster, nodes=(node,))
+    dependents = [guest for guest in running_dependents(cluster, outage) if guest.node != node]
+    return planned_storage_findings(outage, dependents)
 
 
 def planned_storage_findings(outage: Outage, dependents: Iterable[Guest]) -> Iterator[Finding]:
     """Yield a finding for each storage that a plan takes away from the running guests *dependents*."""
     for storage, vmids in _by_storage(outage, dependents).items():
         message = f"{outage.describe(storage)}, so this change interrupts the disk I/O of {format_vmids(vmids)}"
-        yield STORAGE_GOES_DOWN.finding(storage, message, affected=vmids, guests=",".join(map(str, vmids)))
+        yield STORAGE_GOES_DOWN.finding(storage, message, affected=vmids, guests=selector_for(vmids))
 
 
 def planned_storage_impact(dependents: Iterable[Guest]) -> tuple[str, ...]:

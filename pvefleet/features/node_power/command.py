@@ -26,8 +26,8 @@ from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import journal_copies
 from pvefleet.engine.acceptance import Accept, assess_risks, require_valid_accepts
-from pvefleet.features.guests import providers
-from pvefleet.features.node_power import power_on_checks, provider_checks
+from pvefleet.features.guests import provider_findings, providers
+from pvefleet.features.node_power import power_on_checks
 from pvefleet.model.cluster import Cluster
 
 _ACTIONS = ("status", "on", "off", "cycle")
@@ -190,7 +190,12 @@ def _refuse_if_needed_again(entry: NodeEntry, cluster: Cluster, confirmed: str) 
 def _quorum_loss_reason(cluster: Cluster, entry: NodeEntry) -> str:
     if not rules.quorate_viewers(cluster, entry):
         return ""
-    return rules.quorum_loss_reason(cluster, entry) or provider_checks.qdevice_loss_reason(cluster, entry.name)
+    if reason := rules.quorum_loss_reason(cluster, entry):
+        return reason
+    # The QNetd server may go down with the node.
+    nodes = (entry.name,)
+    findings = provider_findings.planned_quorum_findings(cluster, providers.outage_of(cluster, nodes=nodes), nodes)
+    return next((finding.message for finding in findings), "")
 
 
 def _plan_power_off(
@@ -213,7 +218,7 @@ def _plan_power_off(
         and all(finding.acceptable for finding in findings)
     )
     if not already_off:
-        findings += tuple(provider_checks.storage_findings(cluster, entry.name))
+        findings += tuple(provider_findings.power_off_findings(cluster, entry.name))
     return PowerReport(
         cluster=fleet.cluster,
         node=entry.name,
