@@ -7,7 +7,7 @@ never powered off only to find that it must stay off.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from pvefleet.cli.change import run_context_for
 from pvefleet.cli.consent import parse_accepts, require_confirmation_text
@@ -37,41 +37,36 @@ def node_power(fleet: Fleet, action: str, *, confirm: str, plan: bool, accept: S
     """Read or switch the power of the target node. *accept* applies only to ``on`` and ``cycle``."""
     if action not in _ACTIONS:
         raise UsageError(f"invalid action {action!r}: the actions of node.power are {listed(_ACTIONS)}")
-    if action in ("status", "off"):
-        if accept:
-            hint = "the action off requires a typed confirmation instead; --plan shows the text"
-            raise UsageError("--accept only applies to the actions on and cycle", hint=hint)
-        return _read_or_power_off(fleet, action, confirm=confirm, plan=plan)
+    if accept and action in ("status", "off"):
+        hint = "the action off requires a typed confirmation instead; --plan shows the text"
+        raise UsageError("--accept only applies to the actions on and cycle", hint=hint)
     (entry,) = fleet.targets
-    status = _read_or_power_off(fleet, "status", confirm="", plan=False)
+    if action == "off":
+        return _power_off(fleet, entry, confirm=confirm, plan=plan)
+    status = _read_status(fleet, entry)
+    if action == "status":
+        return status
     accepts = parse_accepts(accept)
     if action == "cycle":
         return _cycle(fleet, entry, status, accepts, confirm=confirm, plan=plan)
     if status.power is Power.ON:
         return replace(status, outcome=PowerOutcome.ALREADY_ON)
-    checked = _check_return(fleet, entry, status, accepts, PowerOutcome.WOULD_ON)
+    report, _ = _check_return(fleet, entry, status, accepts, PowerOutcome.WOULD_ON)
     if plan:
-        return checked.report
-    present_plan(checked.report, view_of)
-    _refuse_if_blocked(checked.report)
+        return report
+    present_plan(report, view_of)
+    _refuse_if_blocked(report)
     _confirm_power_on(fleet, entry, confirm)
     # Check again: the operator may have taken an hour to answer.
-    checked = _check_return(fleet, entry, status, accepts, PowerOutcome.WOULD_ON)
-    _refuse_if_blocked(checked.report)
-    return _power_on(fleet, entry, checked)
-
-
-@dataclass(frozen=True, slots=True)
-class _CheckedPlan:
-    """A plan to power a node on, and the facts on which it is based."""
-
-    report: PowerReport
-    facts: Cluster
+    report, cluster = _check_return(fleet, entry, status, accepts, PowerOutcome.WOULD_ON)
+    _refuse_if_blocked(report)
+    return _power_on(fleet, entry, report, cluster)
 
 
 def _check_return(
     fleet: Fleet, entry: NodeEntry, status: PowerReport, accepts: Sequence[Accept], outcome: PowerOutcome
-) -> _CheckedPlan:
+) -> tuple[PowerReport, Cluster]:
+    """Return the plan to power a node on, and the facts on which it is based."""
     cluster = fleet.facts(*power_on_checks.READS)
     findings = (
         *status.findings,
@@ -88,32 +83,32 @@ def _check_return(
         refusals=tuple(f"{finding.code}:{finding.subject}" for finding in acceptance.blocking),
         accepted=acceptance.accepted,
     )
-    return _CheckedPlan(report, cluster)
+    return report, cluster
 
 
 def _cycle(
     fleet: Fleet, entry: NodeEntry, status: PowerReport, accepts: Sequence[Accept], *, confirm: str, plan: bool
 ) -> PowerReport:
-    checked = _check_return(fleet, entry, status, accepts, PowerOutcome.WOULD_CYCLE)
+    report, cluster = _check_return(fleet, entry, status, accepts, PowerOutcome.WOULD_CYCLE)
     if plan:
-        off_report = _read_or_power_off(fleet, "off", confirm="", plan=True)
+        off_report = _power_off(fleet, entry, confirm="", plan=True)
         return replace(
-            checked.report,
+            report,
             readings=off_report.readings,
             member=off_report.member,
             note=off_report.note,
             confirmation=off_report.confirmation or entry.name,
-            findings=tuple(dict.fromkeys((*off_report.findings, *checked.report.findings))),
+            findings=tuple(dict.fromkeys((*off_report.findings, *report.findings))),
         )
-    if checked.report.refusals:
-        present_plan(checked.report, view_of)
-        _refuse_if_blocked(checked.report)
-    off_report = _read_or_power_off(fleet, "off", confirm=confirm, plan=False)
+    if report.refusals:
+        present_plan(report, view_of)
+        _refuse_if_blocked(report)
+    off_report = _power_off(fleet, entry, confirm=confirm, plan=False)
     if off_report.outcome is PowerOutcome.ALREADY:
         _confirm_power_on(fleet, entry, confirm)
     elif off_report.outcome is not PowerOutcome.OFF:
         return off_report
-    return _power_on(fleet, entry, replace(checked, report=replace(checked.report, readings=off_report.readings)))
+    return _power_on(fleet, entry, replace(report, readings=off_report.readings), cluster)
 
 
 def _refuse_if_blocked(report: PowerReport) -> None:
@@ -127,8 +122,8 @@ def _confirm_power_on(fleet: Fleet, entry: NodeEntry, confirm: str) -> None:
     require_confirmation_text(entry.name, f"power on {entry.name}", confirm=confirm, environment=fleet.environment)
 
 
-def _power_on(fleet: Fleet, entry: NodeEntry, checked: _CheckedPlan) -> PowerReport:
-    report, cluster, environment = checked.report, checked.facts, fleet.environment
+def _power_on(fleet: Fleet, entry: NodeEntry, report: PowerReport, cluster: Cluster) -> PowerReport:
+    environment = fleet.environment
     accepted_text = "".join(f"; accepted {risk.code}:{risk.subject}: {risk.reason}" for risk in report.accepted)
     log_power_action(fleet, cluster, entry.name, f"powering on {entry.pve_name} through its BMC{accepted_text}")
     bmc = require_bmc(fleet, entry)
@@ -138,27 +133,24 @@ def _power_on(fleet: Fleet, entry: NodeEntry, checked: _CheckedPlan) -> PowerRep
     return replace(report, outcome=result.outcome, readings=readings, confirmation="", note=result.note)
 
 
-def _read_or_power_off(fleet: Fleet, action: str, *, confirm: str, plan: bool) -> PowerReport:
-    """Read the power state of the target node, or power it off. *action* is ``status`` or ``off``."""
-    (entry,) = fleet.targets
+def _read_status(fleet: Fleet, entry: NodeEntry) -> PowerReport:
     bmc = require_bmc(fleet, entry)
-    if action == "status":
-        with fleet.waits.waiting_for([f"the BMC of {entry.name}"]):
-            reading = bmc.status()
-        findings = tuple(rules.power_off_findings(entry, reading, (), other_nodes=other_node_names(fleet, entry)))
-        return PowerReport(
-            fleet.cluster, entry.name, entry.pve_name, bmc.where, PowerOutcome.READ, (reading,), findings=findings
-        )
-    return _power_off(fleet, entry, bmc, confirm=confirm, plan=plan)
+    with fleet.waits.waiting_for([f"the BMC of {entry.name}"]):
+        reading = bmc.status()
+    findings = tuple(rules.power_off_findings(entry, reading, (), other_nodes=other_node_names(fleet, entry)))
+    return PowerReport(
+        fleet.cluster, entry.name, entry.pve_name, bmc.where, PowerOutcome.READ, (reading,), findings=findings
+    )
 
 
-def _power_off(fleet: Fleet, entry: NodeEntry, bmc: Bmc, *, confirm: str, plan: bool) -> PowerReport:
+def _power_off(fleet: Fleet, entry: NodeEntry, *, confirm: str, plan: bool) -> PowerReport:
+    bmc, environment = require_bmc(fleet, entry), fleet.environment
     first_reading = bmc.status()
     cluster = fleet.facts(*providers.READS)
     if first_reading.power is Power.OFF:
-        power_off.wait_between_readings(first_reading, clock=fleet.environment.monotonic, pause=fleet.environment.pause)
+        power_off.wait_between_readings(first_reading, clock=environment.monotonic, pause=environment.pause)
     report = _plan_power_off(
-        fleet, entry, bmc, cluster, (first_reading, power_off.read_power(bmc, fleet.environment.monotonic))
+        fleet, entry, bmc, cluster, (first_reading, power_off.read_power(bmc, environment.monotonic))
     )
     if plan or report.outcome is PowerOutcome.ALREADY:
         return report
@@ -166,7 +158,6 @@ def _power_off(fleet: Fleet, entry: NodeEntry, bmc: Bmc, *, confirm: str, plan: 
     blockers = [finding for finding in report.findings if not finding.acceptable]
     if blockers:
         raise Refused(f"refused, no changes were made: {blockers[0].message}", hint=blockers[0].advice)
-    environment = fleet.environment
     require_confirmation_text(report.confirmation, f"power off {entry.name}", confirm=confirm, environment=environment)
     if not confirm:
         cluster = fleet.facts(*providers.READS)
