@@ -109,5 +109,5 @@ class DiscardOwed(Procedure[Premise]):
         if premise.starts:
             steps.append(forget_starts_step(premise.node, premise.starts, id="starts"))
         if vmids := sorted((*premise.holds, *premise.gone)):
-            steps.append(hold.discard_step(premise.node, vmids, gone=premise.gone, id="holds"))
+            steps.append(hold.discard_step(premise.node, vmids, gone=premise.gone))
         yield Lane(tuple(steps))

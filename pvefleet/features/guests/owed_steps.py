@@ -133,15 +133,8 @@ class FailbackRecord:
 def _step(
     id: str, title: str, node: str, arguments: Sequence[str], done: Check, on_resume: OnResume = OnResume.REPORT
 ) -> ActionStep:
-    argv = (
-        "python3",
-        "-I",
-        "-S",
-        "-c",
-        python_program("pvefleet.features.guests.owed_program"),
-        "/etc/pve",
-        *arguments,
-    )
+    program = python_program("pvefleet.features.guests.owed_program")
+    argv = ("python3", "-I", "-S", "-c", program, "/etc/pve", *arguments)
     return ActionStep(
         id=id,
         title=title,

@@ -31,6 +31,7 @@ from pvefleet.model.verdict import MET, Check, Verdict, unmet
 
 KEEP_HA = "ha"
 """In the *keep* of a release: leave the HA resource ``ignored``."""
+_JOBS_AND_RECORD = f"the backup jobs and {RECORD}"
 _COMMAND_TIMEOUT = 110.0
 """Less than the 120 s after which a cluster lock expires."""
 
@@ -203,34 +204,33 @@ def release_step(
     )
 
 
-def discard_step(node: str, vmids: Sequence[int], *, gone: Sequence[int], id: str) -> ActionStep:
-    """Return the step that ends holds and puts back only the backup jobs. *gone* are the guests that were destroyed."""
-    argv = _argv("discard", " ".join(map(str, gone)), vmids)
+def _record_step(node: str, id: str, title: str, argv: tuple[str, ...], done: Check, files: str = RECORD) -> ActionStep:
+    """Return a step that runs the hold program once. *files* names what the program updates."""
     return ActionStep(
         id=id,
-        title=f"end the hold of {format_vmids(vmids)} and restore the backup jobs",
-        gate=(partial(is_pmxcfs_writable, node=node),),
-        act=(Command(node, argv, _COMMAND_TIMEOUT, note=f"update the backup jobs and {RECORD}"),),
-        targets=guest_targets(vmids),
-        done=(partial(are_released, node=node, vmids=vmids),),
+        title=title,
+        gate=(),
+        act=(Command(node, argv, _COMMAND_TIMEOUT, note=f"update {files}"),),
+        done=(done,),
         timeout=20.0,
         atomic=True,
         cfs_locks=LOCKS,
     )
+
+
+def discard_step(node: str, vmids: Sequence[int], *, gone: Sequence[int]) -> ActionStep:
+    """Return the step that ends holds and puts back only the backup jobs. *gone* are the guests that were destroyed."""
+    title = f"end the hold of {format_vmids(vmids)} and restore the backup jobs"
+    argv = _argv("discard", " ".join(map(str, gone)), vmids)
+    step = _record_step(node, "holds", title, argv, partial(are_released, node=node, vmids=vmids), _JOBS_AND_RECORD)
+    return replace(step, gate=(partial(is_pmxcfs_writable, node=node),), targets=guest_targets(vmids))
 
 
 def stand_ins_step(node: str, jobs: Sequence[str]) -> ActionStep:
     """Return the step that backs up the other guests of these backup *jobs*, which holds have disabled."""
-    return ActionStep(
-        id="stand-ins",
-        title=f"add backup jobs for the guests of {listed(jobs)} that are not held",
-        gate=(),
-        act=(Command(node, _argv("stand-ins", "", ()), _COMMAND_TIMEOUT, note=f"update the backup jobs and {RECORD}"),),
-        done=(partial(_have_stand_ins, node=node),),
-        timeout=20.0,
-        atomic=True,
-        cfs_locks=LOCKS,
-    )
+    title = f"add backup jobs for the guests of {listed(jobs)} that are not held"
+    done = partial(_have_stand_ins, node=node)
+    return _record_step(node, "stand-ins", title, _argv("stand-ins", "", ()), done, _JOBS_AND_RECORD)
 
 
 def _have_stand_ins(cluster: Cluster, *, node: str) -> Verdict:
@@ -241,18 +241,10 @@ def _have_stand_ins(cluster: Cluster, *, node: str) -> Verdict:
 
 def missing_options_step(node: str, options: Mapping[int, Sequence[str]]) -> ActionStep:
     """Return the step that records the options which the configurations of these held guests lack."""
+    title = f"record the missing options of {format_vmids(sorted(options))}"
     argv = _argv("missing-options", json.dumps(dict(options)), ())
-    return ActionStep(
-        id="missing-options",
-        title=f"record the missing options of {format_vmids(sorted(options))}",
-        gate=(),
-        act=(Command(node, argv, _COMMAND_TIMEOUT, note=f"update {RECORD}"),),
-        done=(partial(_have_missing_options, node=node, vmids=tuple(options)),),
-        timeout=20.0,
-        atomic=True,
-        on_resume=OnResume.TRUST_JOURNAL,
-        cfs_locks=LOCKS,
-    )
+    done = partial(_have_missing_options, node=node, vmids=tuple(options))
+    return replace(_record_step(node, "missing-options", title, argv, done), on_resume=OnResume.TRUST_JOURNAL)
 
 
 def _have_missing_options(cluster: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
@@ -263,16 +255,8 @@ def _have_missing_options(cluster: Cluster, *, node: str, vmids: Sequence[int]) 
 
 def onboot_step(node: str, vmids: Sequence[int], *, id: str) -> ActionStep:
     """Return the step after which the release of these held guests sets ``onboot``."""
-    return ActionStep(
-        id=id,
-        title=f"record that {format_vmids(vmids)} must get onboot back when released",
-        gate=(),
-        act=(Command(node, _argv("onboot", "", vmids), _COMMAND_TIMEOUT, note=f"update {RECORD}"),),
-        done=(partial(_get_onboot, node=node, vmids=vmids),),
-        timeout=20.0,
-        atomic=True,
-        cfs_locks=LOCKS,
-    )
+    title = f"record that {format_vmids(vmids)} must get onboot back when released"
+    return _record_step(node, id, title, _argv("onboot", "", vmids), partial(_get_onboot, node=node, vmids=vmids))
 
 
 def _get_onboot(cluster: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:
