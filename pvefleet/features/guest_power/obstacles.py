@@ -31,7 +31,7 @@ from pvefleet.features.guests.backup.other_site import UNREAD_HOLDS
 from pvefleet.features.guests.locks.kinds import unlock_advice
 from pvefleet.features.guests.placement.prerequisites import start_obstacles
 from pvefleet.features.guests.startup import startup_of
-from pvefleet.features.guests.steps import gates, pending_imports
+from pvefleet.features.guests.steps import pending_imports
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.guests.steps.power_tasks import power_tasks
 from pvefleet.features.ha.resource_steps import STARTED
@@ -42,7 +42,7 @@ from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.guests.ownership import why_owners_are_unconfirmed
 from pvefleet.model.nodes.black_box import last_seen_guests
-from pvefleet.model.quorum.expected_votes import are_confirmed_down
+from pvefleet.model.quorum import expected_votes
 from pvefleet.model.quorum.state import quorum_row
 
 _HIBERNATED = "suspended"
@@ -137,10 +137,11 @@ def obstacle_findings(
 
 def offline_nodes(cluster: Cluster) -> tuple[str, ...]:
     """Return the configured nodes that are not members of the main partition and whose guests could not be read."""
-    members = cluster.membership
-    main = members.main.members if members.main else frozenset[int]()
-    read = cluster.answers(lambda node: node.guest_processes)
-    return tuple(peer.name for peer in members.peers if peer.nodeid not in main and peer.name not in read)
+    return _with_unread_guests(cluster, expected_votes.offline_nodes(cluster))
+
+
+def _with_unread_guests(cluster: Cluster, names: Iterable[str]) -> tuple[str, ...]:
+    return tuple(name for name in names if not cluster.node(name).guest_processes.is_read)
 
 
 class _Judge:
@@ -149,12 +150,10 @@ class _Judge:
     def __init__(self, cluster: Cluster, action: Action) -> None:
         self._facts, self._action = cluster, action
         self._cluster = cluster.name or "cluster"
-        members = cluster.membership
-        self._has_quorum = bool(members.main and members.main.quorate)
+        self._has_quorum = bool(cluster.quorate_nodes)
         self._ha = cluster.ha
         self._strays = dict(cluster.guest_inventory.running_unowned)
-        names = map(members.name_of, sorted(members.main.members)) if members.main else ()
-        self._unread_members = [name for name in names if not cluster.node(name).guest_processes.is_read]
+        self._unread_members = _with_unread_guests(cluster, expected_votes.online_nodes(cluster))
         self._last_seen = {name: last_seen_guests(cluster, name) for name in offline_nodes(cluster)}
 
     def describe(self, guest: Guest) -> PowerGuest:
@@ -288,23 +287,15 @@ class _Judge:
         state = checks.qemu_state(self._facts, planned)
         if state not in _PAUSED_STATES:
             return self._halted(planned)
-        fix = (
-            (
-                manual_step("Fix the storage"),
-                pvefleet_step("Then resume the VM", TaskCall("guest.resume {guests}")),
-            )
-            if state == IO_ERROR
-            else ()
-        )
-        return Obstacle(GUEST_IS_PAUSED, str(guest.vmid), f"QEMU's state is {state}", fix)
+        fix = (manual_step("Fix the storage"), pvefleet_step("Then resume the VM", TaskCall("guest.resume {guests}")))
+        return Obstacle(GUEST_IS_PAUSED, str(guest.vmid), f"QEMU's state is {state}", fix if state == IO_ERROR else ())
 
     def _quorum(self, planned: PowerGuest, action: Action) -> Obstacle | None:
         node = planned.node
         verdict = checks.can_start_guests(self._facts, node=node)
         if verdict.met or (action.powers_off and not planned.ha_state):
             return None
-        cluster = self._facts.responding_node(node)
-        if cluster is None or not cluster.quorum.is_read or gates.has_quorum(self._facts, node=node).met:
+        if not self._facts.node(node).quorum.is_read or self._facts.is_quorate_member(node):
             return Obstacle(GUEST_NEEDS_QUORUM, node, verdict.why, GUEST_STATE_UNKNOWN.fix)
         subject, cause = self._cluster, "the cluster has no quorum"
         fix: Fix = ()
@@ -425,7 +416,7 @@ class _Judge:
             reason = f"{name} is a cluster member, but its running guests could not be read"
             yield Obstacle(GUEST_MAY_RUN_ELSEWHERE, name, reason)
         for name in self.last_seen_running_on(planned):
-            if not are_confirmed_down(self._facts, names=(name,)).met:
+            if not expected_votes.are_confirmed_down(self._facts, names=(name,)).met:
                 reason = f"the black box last saw a running instance on {name}, which is not confirmed down"
                 yield Obstacle(GUEST_MAY_RUN_ELSEWHERE, name, reason)
 

@@ -32,11 +32,8 @@ def recovered_guests(cluster: Cluster) -> Iterator[tuple[int, str]]:
     names = cluster.names.inventory_names
     moving = {move.vmid for move in moves_when_armed(ha)}
     for sid, recovery in recoveries.items():
-        resource, home, owner = (
-            ha.resources.or_else({}).get(sid),
-            names.get(recovery.source),
-            names.get(recovery.target),
-        )
+        resource = ha.resources.or_else({}).get(sid)
+        home, owner = names.get(recovery.source), names.get(recovery.target)
         if resource is None or not home or home == owner or view.node_of(resource.vmid) != owner:
             continue
         vmid, conf = resource.vmid, view.configs.get(resource.vmid)

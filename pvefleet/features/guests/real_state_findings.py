@@ -154,15 +154,14 @@ def stopped_ha_guest_findings(cluster: Cluster) -> Iterator[Finding]:
     ha = cluster.ha
     if not (ha.quorate and ha.has_active_master and ha.manager) or ha.manager.disarm:
         return
-    read = {node.name for node in cluster.responding_nodes if node.guest_processes.or_none}
-    running = cluster.running_vmids
+    read = cluster.answers(lambda node: node.guest_processes)
     working = {lrm.name for lrm in ha.lrms if lrm.quorate and lrm.is_fresh and lrm.name in read}
     for sid, resource in ha.resources.or_else({}).items():
         service, owner = ha.services.get(sid), ha.owner(resource.vmid)
         if not (service and owner) or owner[0] != service.node or service.node not in working:
             continue
         is_started = is_wanted_by_ha(resource) and service.state == "started" and service.running
-        if is_started and resource.vmid not in running:
+        if is_started and resource.vmid not in cluster.running_vmids:
             message = f"HA reports {sid} as started, but the guest is not running on {service.node}"
             yield HA_GUEST_NOT_RUNNING.finding(sid, message, node=service.node)
 

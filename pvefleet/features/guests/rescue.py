@@ -34,7 +34,7 @@ from pvefleet.model.ha.possible_moves import would_leave
 from pvefleet.model.nodes.black_box import last_seen_guests
 from pvefleet.model.replicas import unsalvaged
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target, template_vmids
-from pvefleet.model.replicas.unreplicated import disable_command, displaced_guests
+from pvefleet.model.replicas.unreplicated import disable_command, displaced_guests, is_down
 
 if TYPE_CHECKING:
     from pvefleet.engine.outcome import Outcome
@@ -166,8 +166,7 @@ def _left_without_failback(cluster: Cluster) -> tuple[RescuedGuest, ...]:
 
 
 def _dead_nodes(cluster: Cluster) -> list[str]:
-    members = cluster.membership
-    return [node.name for node in cluster.nodes if not (node.responded or members.seen_by(node.name))]
+    return [node.name for node in cluster.nodes if is_down(cluster, node.name)]
 
 
 def _guests_on_dead_nodes(cluster: Cluster, view: ReplicationView) -> Iterator[RescuedGuest]:

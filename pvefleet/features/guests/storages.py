@@ -24,9 +24,9 @@ RamStates = Mapping[int, tuple[str, int]]
 _GIB = 2**30
 
 
-def storages_of(conf: GuestConf) -> frozenset[str]:
+def storages_of(conf: GuestConf | None) -> frozenset[str]:
     """Return the storages that hold a guest's disks. CD-ROMs are not disks."""
-    return frozenset(storage for storage, _ in volumes_of(conf))
+    return frozenset(storage for storage, _ in volumes_of(conf)) if conf else frozenset()
 
 
 def volumes_of(conf: GuestConf | GuestSnapshot) -> Iterator[tuple[str, str]]:
@@ -47,8 +47,7 @@ def ram_state_volumes(conf: GuestConf) -> frozenset[str]:
 def shared_storages(cluster: Cluster, guest: Guest) -> tuple[str, ...]:
     """Return the shared storages that hold a guest's disks."""
     known = cluster.storages.or_else({})
-    used = storages_of(guest.conf) if guest.conf else frozenset[str]()
-    return tuple(sorted(name for name in used if name in known and is_shared(known[name])))
+    return tuple(sorted(name for name in storages_of(guest.conf) if name in known and is_shared(known[name])))
 
 
 def full_storage_findings(
@@ -96,7 +95,7 @@ class _Risk:
 def _used(guest: Guest, memory: RamStates) -> tuple[str, ...]:
     """Return the storages on which a snapshot of the guest uses space."""
     saved = {memory[guest.vmid][0]} if guest.vmid in memory else frozenset[str]()
-    return tuple(sorted(saved | (storages_of(guest.conf) if guest.conf else frozenset())))
+    return tuple(sorted(saved | storages_of(guest.conf)))
 
 
 def _risks(

@@ -42,4 +42,4 @@ def disk_writes(guest: Guest) -> tuple[int, str, Iterable[str]]:
 
 def _storage_names(guest: Guest) -> Iterator[str]:
     """Yield the storages lazily, so that a plan on healthy pools does not search thousands of configurations."""
-    yield from storages_of(guest.conf) if guest.conf else ()
+    yield from storages_of(guest.conf)

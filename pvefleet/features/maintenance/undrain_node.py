@@ -131,14 +131,13 @@ class Undrain(Procedure[UndrainPlan]):
 
     def plan_details(self, premise: UndrainPlan | None, cluster: Cluster) -> Details:  # noqa: ARG002
         outlook = self._outlook(cluster)
-        names = {guest.vmid: guest.known_name for guest in cluster.guests}
         rows = [migration_row(migration) for migration in outlook.plan.migrations]
         rows += [
-            GuestMove(guest.vmid, names[guest.vmid], guest.node, self.node, None, 0, True, "", (), how="by HA")
+            GuestMove(guest.vmid, guest.known_name, guest.node, self.node, None, 0, True, "", (), how="by HA")
             for guest in outlook.by_ha
         ]
         rows += [
-            GuestMove(vmid, names[vmid], "", "", None, None, False, why, ())
+            GuestMove(vmid, cluster.guests_by_vmid[vmid].known_name, "", "", None, None, False, why, ())
             for vmid, why in {**outlook.staying, **outlook.blocked}.items()
         ]
         return Details(guests=tuple(sorted(rows, key=lambda row: row.guest)))

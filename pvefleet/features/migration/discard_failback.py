@@ -46,11 +46,9 @@ class DiscardFailback(Procedure[Premise]):
         inventory, status = cluster.guest_inventory, suggest(TaskCall("cluster.status"))
         if not owed.recorded_starts(cluster).is_read or not inventory.known:
             raise Refused("no node returned the guests with their recorded failovers", hint=status)
-        homes, chosen = (
-            owed.owed_failbacks(cluster),
-            select(parse(self.guests), selector_scope(cluster, inventory)).vmids,
-        )
-        vmids = tuple(sorted(vmid for vmid in chosen if homes.get(vmid) == self.to))
+        chosen = select(parse(self.guests), selector_scope(cluster, inventory)).vmids
+        homes = owed.owed_failbacks(cluster)
+        vmids = tuple(vmid for vmid in chosen if homes.get(vmid) == self.to)
         if not vmids:
             raise NothingToDo(f"no failover from {self.to} is recorded for the selected guests")
         node = next(

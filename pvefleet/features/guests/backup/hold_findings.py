@@ -15,7 +15,6 @@ from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.identity import REPLACING_HOLDER
 from pvefleet.model.guests.owed import ended_holds, held_guests
-from pvefleet.model.guests.ownership import owners_in, reported_guests
 
 _PARTLY_HELD = (
     pvefleet_step(
@@ -49,12 +48,12 @@ def held_guest_findings(cluster: Cluster) -> Iterator[Finding]:
     if not (held := held_guests(cluster).or_none):
         return
     yield from _stopped_backup_findings(cluster, [guest for guest in held.values() if guest.site])
-    owners = owners_in(reported_guests(cluster).or_else({}))
     groups: dict[tuple[str, str, Fix], list[HeldGuest]] = {}
     for vmid, guest in sorted(held.items()):
+        owner = cluster.reported_owner(vmid)
         # A guest that exists and is held for another cluster is reported together with that cluster's state.
-        if not (_is_released_by_hand(cluster, guest) or (guest.site and vmid in owners)):
-            groups.setdefault((owners.get(vmid, ""), guest.site, _fix(guest, exists=vmid in owners)), []).append(guest)
+        if not (_is_released_by_hand(cluster, guest) or (guest.site and owner)):
+            groups.setdefault((owner, guest.site, _fix(guest, exists=bool(owner))), []).append(guest)
     for (owner, site, fix), guests in groups.items():
         vmids = [guest.vmid for guest in guests]
         is_partial = fix is _PARTLY_HELD

@@ -45,7 +45,7 @@ def start_obstacles(cluster: Cluster, guest: Guest) -> Iterator[Obstacle]:
     needs = needs_of(cluster, guest)
     if isinstance(needs, Needs) and not guest.outside:
         node = target_node(cluster, guest.node)
-        if node.stopped_storages and guest.conf:
+        if node.stopped_storages:
             yield from filter(None, map(node.write_obstacle, sorted(storages_of(guest.conf) - needs.storages)))
         for obstacle in can_start(replace(needs, devices=()), node).obstacles:
             yield with_remedy(cluster, guest, guest.node, obstacle)

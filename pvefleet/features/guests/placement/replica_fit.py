@@ -28,7 +28,6 @@ from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.placement.replica_space import capacity_findings
 from pvefleet.features.guests.replicas import last_copy
 from pvefleet.features.guests.replicas.coverage import config_command, volume_findings
-from pvefleet.features.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.features.guests.steps.pending_imports import blocking_import_findings
 from pvefleet.features.guests.unknown_sharing import unknown_sharing_findings
 from pvefleet.model.cluster import Cluster
@@ -38,6 +37,7 @@ from pvefleet.model.replicas.target_only import (
     Pool,
     TargetOnlyData,
     pending_deletions,
+    pool_of,
     replicated_datasets,
     target_only_data,
     target_only_data_in_pools,
@@ -112,7 +112,7 @@ def unusable_replica_findings(cluster: Cluster, copy: JobPlace) -> Iterator[Find
 
 def deletion_notes(cluster: Cluster, copy: JobPlace) -> Iterator[Finding]:
     """Yield a note if the next run removes snapshots from its target that were already deleted on its source."""
-    source, target = pools_by_node(cluster).get(copy.owner), pools_by_node(cluster).get(copy.target)
+    source, target = pool_of(cluster, copy.owner), pool_of(cluster, copy.target)
     if source and target and (snapshots := tuple(pending_deletions(_datasets(cluster, copy), source, target))):
         message = f"replication job {copy.job} removes snapshots from {copy.target} that {copy.owner} no longer has"
         yield SNAPSHOT_DELETIONS_PENDING.finding(copy.job, message, snapshots, guest=copy.guest)
@@ -125,7 +125,7 @@ def _datasets(cluster: Cluster, copy: JobPlace) -> Collection[str]:
 
 
 def _unavailable(cluster: Cluster, copy: JobPlace) -> UnavailablePool | None:
-    pools = (pools_by_node(cluster).get(node) for node in (copy.target, copy.owner))
+    pools = (pool_of(cluster, node) for node in (copy.target, copy.owner))
     return next(filter(None, (pool.unavailable(_datasets(cluster, copy)) for pool in pools if pool)), None)
 
 
@@ -181,7 +181,7 @@ def reenabling_loses_no_data(cluster: Cluster, *, jobs: Iterable[str]) -> Verdic
 
 
 def _replica_is_unchanged(cluster: Cluster, *, copy: JobPlace) -> Verdict:
-    pool, datasets = pools_by_node(cluster).get(copy.target), _datasets(cluster, copy)
+    pool, datasets = pool_of(cluster, copy.target), _datasets(cluster, copy)
     if pool is None or pool.unavailable(datasets):
         return unmet(f"the replica of guest {copy.guest} on {copy.target} could not be read")
     changed = next((name for name in datasets if name in pool.datasets and pool.has_changed(name) is not False), "")
@@ -190,14 +190,11 @@ def _replica_is_unchanged(cluster: Cluster, *, copy: JobPlace) -> Verdict:
 
 def jobs_with_existing_replica(cluster: Cluster, wanted: Iterable[JobPlace]) -> frozenset[str]:
     """Return the jobs whose target already has at least one of the guest's volumes."""
-    seen = cluster.replication
     found = set()
     for copy in wanted:
-        conf, target_pool = seen.configs.get(copy.guest), pools_by_node(cluster).get(copy.target)
-        if conf is not None and seen.storages.is_read and target_pool is not None:
-            volumes = replicated_datasets(copy.guest, conf, seen.storages.value)
-            if not target_pool.datasets.keys().isdisjoint(volumes.values()):
-                found.add(copy.job)
+        pool = pool_of(cluster, copy.target)
+        if pool and not pool.datasets.keys().isdisjoint(_datasets(cluster, copy)):
+            found.add(copy.job)
     return frozenset(found)
 
 
@@ -207,9 +204,6 @@ class _ReplicaChecker:
     def __init__(self, cluster: Cluster) -> None:
         self._facts = cluster
         self._view = cluster.replication
-        self._pools = pools_by_node(cluster)
-        self._names = cluster.names
-        self._without_zfs = {node.name for node in cluster.responding_nodes if node.lacks_zfs}
         self.placed: list[JobPlace] = []
 
     def check(self, copy: JobPlace) -> Iterator[Finding]:
@@ -237,7 +231,7 @@ class _ReplicaChecker:
             yield TARGET_WITHOUT_STORAGE.finding(copy.target, message, missing)
             return
         last = tuple(last_copy.findings(self._facts, ((copy.guest, copy.target),), overwritten=True))
-        source_pool, target_pool = self._pools.get(copy.owner), self._pools.get(copy.target)
+        source_pool, target_pool = pool_of(self._facts, copy.owner), pool_of(self._facts, copy.target)
         if source_pool is None or target_pool is None:
             unread = copy.owner if source_pool is None else copy.target
             yield from last or (_unknown(copy, f"the ZFS pools of {unread} could not be read"),)
@@ -253,11 +247,11 @@ class _ReplicaChecker:
 
     def _missing(self, target: str, storage: Storage) -> str:
         """Return why *target* cannot store volumes of *storage*; empty if it can or was not read."""
-        if storage.disabled or (storage.nodes and self._names.in_cluster(target) not in storage.nodes):
+        if storage.disabled or (storage.nodes and self._facts.names.in_cluster(target) not in storage.nodes):
             return f"storage {storage.id} is not enabled on {target}"
-        if target in self._without_zfs:
+        if self._facts.node(target).lacks_zfs:
             return f"{target} has no ZFS"
-        pool, root = self._pools.get(target), storage.get("pool") or ""
+        pool, root = pool_of(self._facts, target), storage.get("pool") or ""
         return (
             f"{target} has no ZFS dataset {root} (storage {storage.id})" if pool and root not in pool.datasets else ""
         )

@@ -54,7 +54,7 @@ OWNERS_DISAGREE = unmet("the quorate nodes do not all report the same guest owne
 
 def unknown_owners(cluster: Cluster, node: str = "") -> Verdict:
     """Return why the owners are not confirmed for a change on *node*: a list is unread, or the nodes disagree."""
-    if any(member.name == node and lacks_pmxcfs(member) for member in cluster.responding_nodes):
+    if (member := cluster.responding_node(node)) and lacks_pmxcfs(member):
         return unmet(f"/etc/pve on {node} could not be read")
     return unmet(why) if (why := why_owners_are_unconfirmed(cluster)) else OWNERS_DISAGREE
 

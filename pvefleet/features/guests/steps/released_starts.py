@@ -210,9 +210,9 @@ def _runs_lrm(ha: HaModel, node: str) -> bool:
 
 def _is_member_elsewhere(cluster: Cluster, name: str) -> bool:
     """Check that corosync is not running on the host, although a quorate node sees a member with its node ID."""
-    node, quorate = cluster.responding_node(name), {member.name for member in cluster.quorate_nodes}
+    node = cluster.responding_node(name)
     is_stopped = node is not None and node.quorum.kind is ProblemKind.FAILED
-    return is_stopped and not quorate.isdisjoint(cluster.membership.seen_by(name))
+    return is_stopped and any(map(cluster.is_quorate_member, cluster.membership.seen_by(name)))
 
 
 def _second_instance_findings(cluster: Cluster, starts: list[_Start], gaining: Sequence[str]) -> Iterator[Finding]:

@@ -100,11 +100,6 @@ def deviations(cluster: Cluster, promises: Iterable[GuestPromise], *, open_run: 
     return tuple(deviation for promise in promises if (deviation := observer.deviation(promise)))
 
 
-@cached_per_facts
-def _observer(cluster: Cluster, *, open_run: bool) -> _Observer:
-    return _Observer(cluster, open_run=open_run)
-
-
 class _Observer:
     """Indexes the facts once, so that the cost is linear in the number of guests."""
 
@@ -115,7 +110,7 @@ class _Observer:
         self._guests = cluster.guests_by_vmid
         self._running_on = {vmid: (node,) for vmid, node in inventory.running_unowned} | dict(inventory.running_twice)
         self._ha = cluster.ha
-        self._nodes = {node.name: node for node in cluster.nodes}
+        self._cluster = cluster
         self._tasks_read: set[str] = set()
         self._active_tasks: dict[int | str, str] = {}
         """The running task by guest ID; by node name for a task that handles all guests of that node."""
@@ -177,8 +172,7 @@ class _Observer:
             return f"the state of {promise.label} is unknown because no node returned the guest list"
         if guest.state is not GuestState.UNKNOWN:
             return f"{promise.label} is {guest.detail} on {guest.node}"
-        node = self._nodes.get(guest.node)
-        cause = "did not report it" if node and node.responded else "did not respond"
+        cause = "did not report it" if self._cluster.responding_node(guest.node) else "did not respond"
         return f"the state of {promise.label} is unknown because {guest.node} {cause}"
 
     def _judge_ha(self, promise: GuestPromise, guest: Guest | None) -> tuple[Outlook | None, str]:
@@ -216,6 +210,9 @@ class _Observer:
         if guest is not None and service.node != guest.node:
             return Outlook.UNDECIDED, f"{state} on {service.node}"
         return None if agrees else Outlook.UNDECIDED, state
+
+
+_observer = cached_per_facts(_Observer)
 
 
 def _quote(failure: _FinishedTask) -> str:
