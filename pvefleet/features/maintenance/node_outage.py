@@ -98,9 +98,9 @@ def has_rebooted(cluster: Cluster, *, node: str, since: str) -> Verdict:
     return MET if machine.boot_id != since else unmet(f"{node} has not rebooted yet")
 
 
-def passes_or_rebooted(cluster: Cluster, *, checks: tuple[Check, ...], node: str, since: str) -> Verdict:
-    """Check a step that precedes the reboot. The step counts as done once the node has rebooted."""
-    return MET if has_rebooted(cluster, node=node, since=since).met else first_unmet(checks, cluster)
+def passes_or_is_obsolete(cluster: Cluster, *, checks: tuple[Check, ...], outage: Check) -> Verdict:
+    """Check a step that precedes the node's *outage*. The step counts as done once that outage has happened."""
+    return MET if outage(cluster).met else first_unmet(checks, cluster)
 
 
 def no_return_advice(node: str) -> Fix:

@@ -417,4 +417,5 @@ def _promises_after(turn: Turn, premise: Premise) -> tuple[GuestPromise, ...]:
 
 def _before_reboot(step: StepWithGoal, turn: Turn) -> StepWithGoal:
     """Return *step* so that a resumed run does not repeat it after the reboot."""
-    return step.wrap_done(partial(node_outage.passes_or_rebooted, node=turn.emptied.node, since=turn.boot))
+    has_rebooted = partial(node_outage.has_rebooted, node=turn.emptied.node, since=turn.boot)
+    return step.wrap_done(partial(node_outage.passes_or_is_obsolete, outage=has_rebooted))

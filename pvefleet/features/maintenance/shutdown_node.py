@@ -24,7 +24,6 @@ from pvefleet.features.migration.destination import PLAN_READS
 from pvefleet.model import cluster_health
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.verdict import MET, Check, Verdict, first_unmet
 
 _POWER_OFF_TIMEOUT = 600.0
 
@@ -68,9 +67,11 @@ class Shutdown(EmptyNode):
         by = f"{self.name} {self.node}"
         noout = ceph_steps.node_noout_step(self.node, premise.through, by=by, accepted=self.accepted)
         emptying: list[Step] = [*node_steps.eject_steps(premise)]
+        # A resumed run cannot read that a guest was shut down from a node that is already off.
+        or_off = partial(node_outage.passes_or_is_obsolete, outage=partial(node_outage.is_offline, node=self.node))
         for guest in premise.stops:
             *before, stop = stop_steps.stop_steps(guest, premise)
-            emptying += [*before, stop.wrap_done(partial(_holds_or_off, node=self.node))]
+            emptying += [*before, stop.wrap_done(or_off)]
         emptying += node_steps.suspend_steps(premise)
         if not premise.without_maintenance:
             emptying.append(node_steps.maintenance_step(premise))
@@ -100,8 +101,3 @@ class Shutdown(EmptyNode):
             timeout=_POWER_OFF_TIMEOUT,
             expects=expected_findings.outage(self.node),
         )
-
-
-def _holds_or_off(cluster: Cluster, *, checks: tuple[Check, ...], node: str) -> Verdict:
-    """Check that a guest was shut down. A resumed run cannot read that from a node that is already off."""
-    return MET if node_outage.is_offline(cluster, node=node).met else first_unmet(checks, cluster)

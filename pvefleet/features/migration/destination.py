@@ -32,12 +32,7 @@ from pvefleet.features.guests import startup
 from pvefleet.features.guests.needs import Needs
 from pvefleet.features.guests.placement import transfer_fit
 from pvefleet.features.guests.placement.fit import Doubt, Fit, Need, Obstacle
-from pvefleet.features.guests.placement.migration_volumes import (
-    CopiedVolume,
-    copied_volumes,
-    fully_copied_disks,
-    sent_by_zfs,
-)
+from pvefleet.features.guests.placement.migration_volumes import CopiedVolume, copied_volumes, fully_copied_disks
 from pvefleet.features.guests.placement.node_fit import (
     can_migrate,
     can_start,
@@ -279,7 +274,8 @@ def _reasons(node: Destination, guest: Guest, *, by_ha: bool, live: bool) -> Ite
         yield from _storage_change_obstacles(node, guest, by_ha=by_ha)
         source = pool_of(node.cluster, guest.node)
         if target.pool is not None and source is not None:
-            sent = sent_by_zfs(migrating_guest(node.cluster, guest, target.name, live=live and running), node.storages)
+            migrating = migrating_guest(node.cluster, guest, target.name, live=live and running)
+            sent = (volume.dataset for volume in copied_volumes(migrating, node.storages))
             if why := why_unsendable(sent, (guest.node, source), (target.name, target.pool)):
                 yield Obstacle(why)
         elif wanted.disks or job:

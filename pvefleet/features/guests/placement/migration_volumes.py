@@ -118,11 +118,6 @@ def cloned_from(conf: GuestConf) -> frozenset[int]:
     return frozenset(int(base[1].split("-")[1]) for base in found if base)
 
 
-def sent_by_zfs(guest: MigratingGuest, storages: Mapping[str, Storage]) -> Iterator[str]:
-    """Yield the datasets that are migrated with ``zfs send``, which excludes the disks that QEMU mirrors itself."""
-    return (volume.dataset for volume in copied_volumes(guest, storages) if volume.dataset)
-
-
 def copied_volumes(guest: MigratingGuest, storages: Mapping[str, Storage]) -> Iterator[CopiedVolume]:
     """Yield the guest's volumes on local storage."""
     for volume in _volumes(guest.conf):

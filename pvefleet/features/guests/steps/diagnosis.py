@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import islice
+from typing import TYPE_CHECKING
 
 from pvefleet.core.advice import Fix, remark
 from pvefleet.engine.steps import Diagnosis
@@ -15,6 +16,9 @@ from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.replicas.jobs import JobPlace
+
+if TYPE_CHECKING:
+    from pvefleet.features.guests.steps.state_deviations import GuestPromise
 
 _Obstacles = Callable[[Cluster, Guest], Iterable[Obstacle]]
 _MAX_GUESTS = 5
@@ -39,19 +43,18 @@ def migration_diagnosis(
     return guest_diagnosis(vmids, obstacles)
 
 
-def placement_diagnosis(nodes: Mapping[int, str], running: Collection[int]) -> Diagnosis:
-    """Return the diagnosis of guests that HA has not moved to their *nodes*, or that are not *running*.
-
-    An empty node name means that any node will do.
-    """
+def promise_diagnosis(promises: Iterable[GuestPromise]) -> Diagnosis:
+    """Return the diagnosis of guests that HA has not moved to their promised nodes, or that are not running."""
+    by_vmid = {promise.vmid: promise for promise in promises}
 
     def obstacles(cluster: Cluster, guest: Guest) -> Iterable[Obstacle]:
-        if guest.ha_managed.is_yes and not guest.owner_down and nodes[guest.vmid] not in ("", guest.node):
-            return prerequisites.migration_obstacles(cluster, guest, nodes[guest.vmid])
-        has_not_started = guest.vmid in running and guest.state is GuestState.STOPPED
+        promise = by_vmid[guest.vmid]
+        if guest.ha_managed.is_yes and not guest.owner_down and promise.node not in ("", guest.node):
+            return prerequisites.migration_obstacles(cluster, guest, promise.node)
+        has_not_started = promise.running and guest.state is GuestState.STOPPED
         return prerequisites.start_obstacles(cluster, guest) if has_not_started else ()
 
-    return guest_diagnosis(nodes, obstacles)
+    return guest_diagnosis(by_vmid, obstacles)
 
 
 def evacuation_diagnosis(node: str) -> Diagnosis:

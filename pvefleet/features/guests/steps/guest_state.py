@@ -13,12 +13,12 @@ from functools import partial
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.task_call import TaskCall
-from pvefleet.engine.steps import Diagnosis, OnResume, VerificationStep
+from pvefleet.engine.steps import OnResume, VerificationStep
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.pve.ha import HA
-from pvefleet.features.guests.steps.diagnosis import placement_diagnosis
+from pvefleet.features.guests.steps.diagnosis import promise_diagnosis
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.features.guests.steps.state_deviations import Deviation, GuestPromise, Outlook, deviations
 from pvefleet.model.cluster import Cluster
@@ -80,12 +80,6 @@ def verification_step(
         diagnosis=promise_diagnosis(promises),
     )
     return (step,)
-
-
-def promise_diagnosis(promises: Sequence[GuestPromise]) -> Diagnosis:
-    """Return the diagnosis of the guests that are not in their promised state."""
-    running = {promise.vmid for promise in promises if promise.running}
-    return placement_diagnosis({promise.vmid: promise.node for promise in promises}, running)
 
 
 def promise_checks(promises: Sequence[GuestPromise]) -> tuple[Check, ...]:
