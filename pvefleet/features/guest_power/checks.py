@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+from pvefleet.core.native_errors import specific_reason
 from pvefleet.facts.guests.machine_states import FROZEN, RUNNING
 from pvefleet.facts.guests.tasks import GuestTask
+from pvefleet.facts.runs.detached import DetachedTask
 from pvefleet.features.guest_power.premise import PowerGuest
 from pvefleet.features.guest_power.sources.instances import GUEST_INSTANCES
 from pvefleet.features.guests.real_state import machine_state
@@ -124,11 +126,19 @@ def task_had_effect(cluster: Cluster, *, guest: PowerGuest, task: str, effect: C
         return unmet(f"task {native.type} is running on {guest.node}")
     if ended.met:
         why = f"the command has ended on {guest.node}, but {result.why}"
-    elif native and native.errors and native.errors[-1] in ended.why:
+    elif native and _has_same_error(native, detached_tasks.task_on(cluster, node=guest.node, task=task)):
         why = _quote(native)
     else:
         why = ended.why
     return Verdict(False, why, final=True, needs_second_poll=True)
+
+
+def _has_same_error(native: GuestTask, command: DetachedTask | None) -> bool:
+    """Return whether the *command* has failed with the error of the task *native*, which may be an older task."""
+    if command is None or not native.errors:
+        return False
+    line = command.failure_line or command.status or ""
+    return native.errors[-1] in specific_reason(command.failure, line, command.last_lines)
 
 
 def _quote(task: GuestTask) -> str:

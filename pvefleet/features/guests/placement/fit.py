@@ -59,16 +59,19 @@ class Obstacle:
     Attributes:
         names: the missing bridges, storages or files; or else the options of the guest that cause the obstacle.
         fix: how to remove the obstacle, if the general remedy for its *need* does not apply.
+        error, summary: the native error that *why* quotes, if any, and *why* without that error.
     """
 
     why: str
     need: Need = Need.OTHER
     names: tuple[str, ...] = ()
     fix: Fix = ()
+    error: str = ""
+    summary: str = ""
 
     def as_cause_of(self, error: str) -> str:
         """Return the line of evidence for a finding that quotes *error*. The line does not repeat the error."""
-        return f"cause: {self.why.removesuffix(f': {error}')}"
+        return f"cause: {self.summary if error and error == self.error else self.why}"
 
 
 @dataclass(frozen=True, slots=True)

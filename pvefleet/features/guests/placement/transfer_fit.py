@@ -48,7 +48,7 @@ def transfer_obstacles(cluster: Cluster, source: str, target: str, purpose: str)
         if login.status and not login.timed_out:
             why = f"{source} cannot log in to {target} at {login.address}"
             cause, fix = _login_failure(source, cluster.node(target), login)
-            yield Obstacle(f"{why}: {cause}", fix=fix)
+            yield Obstacle(f"{why}: {cause}", fix=fix, error=cause, summary=why)
         elif login.greeting:
             why = f"root's shell on {target} prints text into the data that {source} reads: {login.greeting}"
             edit = manual_step(f"Make /root/.bashrc on {target} print nothing unless the shell is interactive")
