@@ -46,10 +46,9 @@ def version_findings(cluster: str, by_node: Mapping[str, str]) -> Iterator[Findi
 
 
 def watchdog_findings(cluster: Cluster, kind: Kind) -> Iterator[Finding]:
-    """Yield a finding for each node whose watchdog is armed or unknown, unless HA is disarmed on all nodes."""
-    if not cluster_health.is_ha_disarmed(cluster).met:
-        for name in cluster_health.armed_nodes(cluster):
-            yield kind.finding(name, cluster_health.describe_watchdog(cluster, name))
+    """Yield a finding for each node whose watchdog is armed or unknown."""
+    for name in cluster_health.armed_nodes(cluster):
+        yield kind.finding(name, cluster_health.describe_watchdog(cluster, name))
 
 
 def staged_or_written(cluster: Cluster, *, later: Sequence[str]) -> Verdict:
@@ -171,9 +170,7 @@ def disk_space_on_all(cluster: Cluster) -> Verdict:
 
 
 def watchdogs_allow_change(cluster: Cluster, *, code: str, accepted: Sequence[str], node: str = "") -> Verdict:
-    """Check that HA is disarmed everywhere, or that *code* is accepted for each armed node (only *node*, if given)."""
-    if cluster_health.is_ha_disarmed(cluster).met:
-        return MET
+    """Check that *code* is accepted for each node whose watchdog is armed or unknown (only *node*, if given)."""
     for name in cluster_health.armed_nodes(cluster):
         if node in ("", name) and f"{code}:{name}" not in accepted:
             return unmet(cluster_health.describe_watchdog(cluster, name))

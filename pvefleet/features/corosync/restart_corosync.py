@@ -92,11 +92,11 @@ def quorum_allows_restart(cluster: Cluster, *, node: str, accepted: Sequence[str
 
 
 def watchdog_allows_restart(cluster: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
-    """Check that the watchdog of *node* is released, or that HA is disarmed on all nodes.
+    """Check that the watchdog of *node* is released.
 
     An armed watchdog also passes if that risk is accepted and at least two links are connected.
     """
-    if node not in cluster_health.armed_nodes(cluster) or cluster_health.is_ha_disarmed(cluster).met:
+    if node not in cluster_health.armed_nodes(cluster):
         return MET
     if f"{RESTART_WATCHDOG_ARMED}:{node}" not in accepted:
         return unmet(cluster_health.describe_watchdog(cluster, node))
@@ -146,7 +146,7 @@ class RestartCorosync(Procedure[RestartPremise]):
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield the risks of the restart. All other preconditions are gates."""
         nodes = votes.corosync_restart_order(cluster, self.nodes)
-        if not self.disarm_ha and not cluster_health.is_ha_disarmed(cluster).met:
+        if not self.disarm_ha:
             armed = cluster_health.armed_nodes(cluster)
             for name in nodes:
                 if name in armed:
@@ -171,7 +171,7 @@ class RestartCorosync(Procedure[RestartPremise]):
         order = votes.corosync_restart_order(cluster, self.nodes)
         started = {name: cluster_health.corosync_start_id(cluster, name).value for name in order}
         disarms = order[-1] if self.disarm_ha and disarm_steps.must_disarm_ha(cluster) else ""
-        armed = () if disarms or cluster_health.is_ha_disarmed(cluster).met else cluster_health.armed_nodes(cluster)
+        armed = () if disarms else cluster_health.armed_nodes(cluster)
         device = qdevice.is_qdevice_voting(cluster).met
         return RestartPremise(order, started, tuple(name for name in order if name in armed), timers, device, disarms)
 

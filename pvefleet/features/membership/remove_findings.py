@@ -231,13 +231,7 @@ def _offline_node_findings(
                 message = f"{name} is offline and has not been checked for signs of life"
                 yield OFFLINE_NODE_NOT_CHECKED.finding(name, message)
     status = expected.main_quorum_status(cluster)
-    if (
-        lowered_votes
-        and not dead
-        and status is not None
-        and status.quorate
-        and not cluster_health.is_ha_disarmed(cluster).met
-    ):
+    if lowered_votes and not dead and status is not None and status.quorate:
         for name in cluster_health.armed_nodes(removal.restrict_to_nodes(cluster, staying)):
             message = f"{name} would temporarily lose quorum while its HA watchdog is armed"
             yield REMAINING_NODE_WOULD_SELF_FENCE.finding(name, message)
