@@ -25,7 +25,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.features.corosync import change_checks, link_edit, link_findings, reconnect_checks
 from pvefleet.features.corosync import write_conf as writing
-from pvefleet.features.corosync.conf_edit import next_version, with_version
+from pvefleet.features.corosync.conf_edit import with_version
 from pvefleet.features.corosync.link_edit import token_findings
 from pvefleet.features.corosync.link_findings import AddressProbe, LinkFacts, collect_link_facts
 from pvefleet.features.corosync.reconnect_steps import reconnect_premise, reconnect_steps
@@ -65,8 +65,7 @@ class _LinkChange(Procedure[writing.ConfChangePremise]):
         record = cluster.corosync_conf
         if record is None:
             raise Refused("corosync.conf could not be read from any node")
-        # Continue from the highest config_version that any node has in a file or at runtime.
-        conf = with_version(record.conf, next_version(writing.versions_seen(cluster)) - 1)
+        conf = with_version(record.conf, writing.highest_version(cluster))
         try:
             return writing.conf_change_premise(
                 cluster, self._edits(conf), disarms=self.disarm_ha and disarm_steps.must_disarm_ha(cluster)

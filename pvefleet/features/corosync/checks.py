@@ -121,11 +121,8 @@ def _note(node: ClusterNode) -> str:
 
 
 def _timer_rows(cluster: Cluster, conf: CorosyncConf | None) -> Iterator[TimerRow]:
-    running_timers = {
-        node.name: node_timers
-        for node in cluster.responding_nodes
-        if node.cmap.or_none and (node_timers := running(node.cmap.value))
-    }
+    cmaps = cluster.answers(lambda node: node.cmap)
+    running_timers = {name: timers for name, cmap in cmaps.items() if (timers := running(cmap))}
     expected = _or_none(lambda: configured_timers(conf)) if conf else None
     known = expected or slowest_timers(running_timers.values())
     if known is None:
@@ -193,7 +190,9 @@ def _findings(cluster: Cluster, drift: tuple[DriftRow, ...]) -> Iterator[Finding
     yield from _rejected_reload_findings(cluster)
     yield from _drift_findings(cluster, drift)
     if record is not None:
-        yield from _timer_findings(cluster, record.conf)
+        conf, subject = record.conf, cluster.name or record.conf.cluster_name
+        yield from syntax_findings(conf, subject)
+        yield from timer_or_syntax_findings(conf, subject, len(conf.nodes), cluster.ha.has_resources, one_more=False)
 
 
 def _content_findings(cluster: Cluster) -> Iterator[Finding]:
@@ -213,7 +212,7 @@ def _content_findings(cluster: Cluster) -> Iterator[Finding]:
 def _rejected_reload_findings(cluster: Cluster) -> Iterator[Finding]:
     nodes_by_evidence: dict[tuple[str, ...], list[str]] = {}
     for node in cluster.responding_nodes:
-        if _reload_result(node) is Reload.REFUSED and node.cmap.is_read:
+        if _reload_result(node) is Reload.REFUSED:
             reason = node.cmap.value.get("config.reload_error_message")
             status = f"config.reload_status is {node.cmap.value.get('config.reload_status')}"
             nodes_by_evidence.setdefault((status, reason) if reason else (status,), []).append(node.name)
@@ -225,12 +224,8 @@ def _rejected_reload_findings(cluster: Cluster) -> Iterator[Finding]:
 
 def _drift_findings(cluster: Cluster, drift: tuple[DriftRow, ...]) -> Iterator[Finding]:
     """Yield drift that a version mismatch does not explain. Version mismatches have their own findings."""
-    behind = {
-        node.name
-        for node in cluster.responding_nodes
-        if node.conf_running_file.or_none
-        and node.conf_running_file.value.conf.config_version != running_config_version(node)
-    }
+    files = cluster.answers(lambda node: node.conf_running_file).items()
+    behind = {name for name, file in files if file.conf.config_version != running_config_version(cluster.node(name))}
     for waits, kind, template in (
         (Waits.RELOAD, RUNNING_SETTINGS_DIFFER, "corosync on {} is running with values that differ from corosync.conf"),
         (Waits.RESTART, RESTART_PENDING, "corosync on {} must be restarted to apply changed settings"),
@@ -266,13 +261,6 @@ def _finding_for_nodes(
 
 def _display_value(value: str | None) -> str:
     return "not set" if value is None else value
-
-
-def _timer_findings(cluster: Cluster, conf: CorosyncConf) -> Iterator[Finding]:
-    subject = cluster.name or conf.cluster_name
-    yield from syntax_findings(conf, subject)
-    used = cluster.ha.has_resources
-    yield from timer_or_syntax_findings(conf, subject, len(conf.nodes), used, one_more=False)
 
 
 def _or_none(read: Callable[[], T | None]) -> T | None:

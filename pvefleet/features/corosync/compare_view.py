@@ -10,6 +10,7 @@ from pvefleet.cli.views.findings import print_findings
 from pvefleet.cli.views.heading import print_heading
 from pvefleet.cli.views.local_time import local_time
 from pvefleet.cli.views.rows import Cell, Column, print_rows
+from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.features.corosync.compare import CompareReport, Side
 
@@ -39,7 +40,7 @@ def _row(side: Side, *, alone: bool) -> list[Cell]:
     if alone:
         outcome = ("the highest version prevails", "unseen")
     elif side.undone:
-        outcome = (f"loses {len(side.undone)} changes" if len(side.undone) > 1 else "loses 1 change", "bad")
+        outcome = (f"loses {count(len(side.undone), 'change')}", "bad")
     return [", ".join(side.nodes), str(side.version), local_time(side.written), outcome]
 
 

@@ -34,19 +34,6 @@ def with_version(conf: CorosyncConf, version: int) -> CorosyncConf:
     return conf.with_section(conf.section("totem").with_setting("config_version", str(version)))
 
 
-def next_version(seen: Iterable[int]) -> int:
-    """Return the version for a new configuration: one above all versions *seen* in files and at runtime.
-
-    pmxcfs rejects a version lower than a node's, and writes an equal version without noticing the different content.
-    """
-    return max(seen) + 1
-
-
-def rollback_text(old: CorosyncConf, new: CorosyncConf) -> str:
-    """Return the file that undoes a change: the old content with a higher version, as pmxcfs rejects a lower one."""
-    return serialise(with_version(old, new.config_version + 1))
-
-
 def build_edit(description: str, old: CorosyncConf, new: CorosyncConf) -> ConfEdit:
     """Return the edit that changes *old* into *new*. Raise ValueError unless the version increases."""
     if new.config_version <= old.config_version:
@@ -54,7 +41,9 @@ def build_edit(description: str, old: CorosyncConf, new: CorosyncConf) -> ConfEd
     text = serialise(new)
     before, after = (allowed_text(COROSYNC, each.encode()).decode().splitlines() for each in (serialise(old), text))
     diff = tuple(map(without_digits, difflib.unified_diff(before, after, lineterm="")))
-    return ConfEdit(description, new.config_version, text, rollback_text(old, new), diff[2:])
+    # The rollback file has the old content with a higher version, because pmxcfs rejects a lower one.
+    rollback = serialise(with_version(old, new.config_version + 1))
+    return ConfEdit(description, new.config_version, text, rollback, diff[2:])
 
 
 def build_edits(old: CorosyncConf, steps: Iterable[tuple[str, CorosyncConf]]) -> tuple[ConfEdit, ...]:

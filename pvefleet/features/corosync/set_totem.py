@@ -22,7 +22,6 @@ from pvefleet.engine.steps import ActionStep, Remedy
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.features.corosync import change_checks
 from pvefleet.features.corosync import write_conf as writing
-from pvefleet.features.corosync.conf_edit import next_version
 from pvefleet.features.corosync.totem_keys import lookup_setting, parse_settings
 from pvefleet.features.corosync.totem_plan import UNCHANGED, TotemPlan, links_follow_late, plan_totem
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
@@ -104,7 +103,7 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
             parse_settings(self.settings),
             len(members.peers),
             cluster.ha.has_resources,
-            version=next_version(writing.versions_seen(cluster)),
+            version=writing.highest_version(cluster) + 1,
             links_late=change_checks.needs_second_reload(cluster.corosync_versions),
         )
 

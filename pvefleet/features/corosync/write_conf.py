@@ -81,8 +81,6 @@ def conf_change_premise(cluster: Cluster, edits: Sequence[ConfEdit], *, disarms:
     record, longest = cluster.corosync_conf, cluster_timers(cluster)
     if record is None or longest is None:
         raise Refused("corosync.conf or the running corosync timers could not be read from any node")
-    if not edits:
-        raise Refused("the request does not change corosync.conf")
     for edit in edits:
         longest = max_timers(longest, derive_timeouts(configured_timers(read(edit.text))))
     # The CRM master is last in this order, so that it is disturbed least.
@@ -92,17 +90,17 @@ def conf_change_premise(cluster: Cluster, edits: Sequence[ConfEdit], *, disarms:
     return ConfChangePremise(editor, names, ids, record.digest, tuple(edits), longest, disarms)
 
 
-def versions_seen(cluster: Cluster) -> tuple[int, ...]:
-    """Return every config_version that any node has in a file or at runtime."""
+def highest_version(cluster: Cluster) -> int:
+    """Return the highest config_version that any node has in a file or at runtime. A new one must be higher.
+
+    pmxcfs rejects a version lower than a node's, and writes an equal version without noticing the different content.
+    """
     versions = []
     for node in cluster.responding_nodes:
-        for copy in (node.conf_running_file.or_none, node.conf_cluster_file.or_none):
-            if copy is not None:
-                versions.append(copy.conf.config_version)
-        running = running_config_version(node)
-        if running is not None:
-            versions.append(running)
-    return tuple(versions)
+        files = (node.conf_running_file, node.conf_cluster_file)
+        versions += [file.value.conf.config_version for file in files if file.is_read]
+        versions.append(running_config_version(node) or 0)
+    return max(versions)
 
 
 def digest(text: str) -> str:
@@ -208,13 +206,7 @@ class EditSteps:
         seconds = self._rollback_seconds + math.ceil(self._rearm_seconds)
         return tuple(rollback_timer.arm_command(name, seconds) for name in self.premise.nodes)
 
-    def stage_step(
-        self,
-        cancel: ActionStep,
-        *,
-        gate: tuple[Check, ...],
-        cfs_locks: tuple[str, ...] = (),
-    ) -> ActionStep:
+    def stage_step(self, cancel: ActionStep, *, gate: tuple[Check, ...], cfs_locks: tuple[str, ...] = ()) -> ActionStep:
         """Return the step that copies the new and the old file to every node. The later step *cancel* removes them."""
         version, premise = self.edit.version, self.premise
         connections = len(link_numbers(read(self.edit.text))) * (len(premise.ids) - 1)

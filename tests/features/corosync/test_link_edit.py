@@ -13,9 +13,7 @@ from parsers.corosync_conf import CorosyncConf
 from pvefleet.features.corosync.conf_edit import (
     build_edit,
     edit_findings,
-    next_version,
     reparse,
-    rollback_text,
     with_version,
 )
 from pvefleet.features.corosync.link_edit import add_link, change_link, link_addresses, link_numbers, remove_link
@@ -138,8 +136,7 @@ def test_link_edit_raises_value_error_for_an_invalid_link_number_or_address_list
         make()  # type: ignore[operator]
 
 
-def test_new_config_version_must_exceed_the_highest_known_version() -> None:
-    assert next_version([3, 7, 5]) == 8
+def test_new_config_version_must_exceed_the_current_version() -> None:
     old = conf()
     with pytest.raises(ValueError, match="is not higher than"):
         build_edit("nothing", old, old)
@@ -148,7 +145,7 @@ def test_new_config_version_must_exceed_the_highest_known_version() -> None:
 def test_rollback_text_is_the_old_corosync_conf_with_a_higher_config_version() -> None:
     old = conf()
     new = with_version(conf(links=1), 9)
-    assert rollback_text(old, new) == conf_text(version=10)
+    assert build_edit("remove link 1", old, new).revert == conf_text(version=10)
 
 
 # ---- Rules for every edit of corosync.conf
