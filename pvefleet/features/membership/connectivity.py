@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pvefleet.core.errors import OutcomeUnknown, TimedOut
+from pvefleet.core.errors import OutcomeUnknown
 from pvefleet.core.node import Node, Outcome
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.core.report import LinkState
@@ -47,8 +47,8 @@ def probe_all_pairs(
 ) -> Pairs:
     """Test the connectivity from each participant (at most 255) to every other participant.
 
-    *fan_out* runs a function on all participants and returns the outcomes in the same order. *nonce* is a hex string
-    that distinguishes this test's datagrams from those of another test.
+    *fan_out* runs a function on all participants. *nonce* is a hex string that distinguishes this test's datagrams
+    from those of another test.
     """
     program = python_program("pvefleet.features.membership.pairs_program").encode()
     indexes = {participant.name: number for number, participant in enumerate(participants)}
@@ -66,23 +66,15 @@ def probe_all_pairs(
             ) from None
 
     outcomes = fan_out(ask)
-    results = {
-        participant.name: outcome.value
-        for participant, outcome in zip(participants, outcomes, strict=True)
-        if outcome.value
-    }
-    failures = []
-    for outcome in outcomes:
-        if outcome.value is None:
-            error = outcome.error or TimedOut(outcome.node, "the connectivity test timed out", seconds=outcome.seconds)
-            failures.append((outcome.node, error.message))
+    results = {outcome.node: outcome.value for outcome in outcomes if outcome.value}
+    failures = tuple((outcome.node, outcome.error.message) for outcome in outcomes if outcome.error)
     pairs = tuple(
         _pair(source, target, indexes, results)
         for source in participants
         for target in participants
         if source is not target and source.name in results
     )
-    return Pairs(pairs, tuple(failures))
+    return Pairs(pairs, failures)
 
 
 def _probe_request(participants: Sequence[Participant], own_index: int, nonce: str) -> dict[str, Any]:

@@ -50,6 +50,7 @@ from pvefleet.features.membership.join_premise import InheritedGuests, JoinPremi
 from pvefleet.features.membership.join_scripts import key_without_comment, member_options
 from pvefleet.features.membership.preflight_records import Candidate, Pairs
 from pvefleet.features.membership.qdevice_steps import remove_qdevice_step, setup_precheck_commands, setup_qdevice_step
+from pvefleet.features.membership.removal import cluster_address, restrict_to_nodes
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
@@ -141,9 +142,12 @@ class JoinCluster(Procedure[JoinPremise]):
         member_names = {node.pve_name for node in existing}
         unsorted = (_newcomer(cluster, joiner, cluster.node(joiner.name), existing) for joiner in pending)
         newcomers = tuple(sorted(unsorted, key=lambda newcomer: not newcomer.has_cluster_conf))
+        # Ask only that member: a newcomer may have an outdated address from an earlier membership.
+        if not (address := cluster_address(restrict_to_nodes(cluster, (seed.name,)), seed.name)):
+            raise Refused(f"could not determine the IP address of {seed.name}")
         return JoinPremise(
             through=seed.name,
-            address=_member_address(seed),
+            address=address,
             host_keys=seed.ssh_keys.value.host,
             fingerprint=seed.api_fingerprint.value,
             members=tuple(node.name for node in existing),
@@ -399,14 +403,3 @@ def _inherited_guests_advice(outcome: Outcome[JoinPremise]) -> Iterator[NextStep
         yield pvefleet_step("A join starts no guests. Start the guests that have onboot set", start_command(onboot))
         if outcome.done:
             yield suggest(start_command(onboot))
-
-
-def _member_address(node: ClusterNode) -> str:
-    """Return a member's address: its resolved hostname, or else the address of its first corosync link."""
-    members = node.members.value.nodes if node.members.is_read else ()
-    own_ip = next((member.ip for member in members if member.name == node.pve_name), None)
-    conf = node.conf_running_file.or_none
-    links = next((entry.addresses for entry in conf.conf.nodes if entry.name == node.pve_name), ()) if conf else ()
-    if own_ip is None and not links:
-        raise Refused(f"could not determine the IP address of {node.name}")
-    return own_ip or links[0][1]

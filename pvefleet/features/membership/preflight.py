@@ -48,6 +48,7 @@ from pvefleet.model.nodes.standing import (
     restrict_to_nodelist,
 )
 from pvefleet.model.quorum.authkeys import authkey_findings
+from pvefleet.model.quorum.expected_votes import main_quorum_status
 from pvefleet.model.quorum.qdevice import configured_qdevice_votes
 
 
@@ -94,7 +95,7 @@ def preflight_findings(
     record = cluster_conf(cluster) or record
     cluster_facts = restrict_to_nodelist(cluster)
     yield from _cluster_findings(cluster_facts, record.conf, pending, returning)
-    links = {link: dict(link_addresses(record.conf, link)) for link in link_numbers(record.conf)}
+    links = {link: link_addresses(record.conf, link) for link in link_numbers(record.conf)}
     yield from _joiner_findings(cluster, pending, cluster_facts.responding_nodes, links)
     for member in cluster_facts.responding_nodes[:1]:
         for joiner in pending:
@@ -169,10 +170,7 @@ def _quorum_findings(
     cluster_facts: Cluster, conf: CorosyncConf, joiners: Sequence[Candidate], returning: Sequence[Candidate]
 ) -> Iterator[Finding]:
     """Yield a finding if the members lack quorum between the nodelist change and the newcomer coming online."""
-    main = cluster_facts.membership.main
-    view = next(
-        (node.quorum.or_none for node in cluster_facts.responding_nodes if main and node.name in main.viewers), None
-    )
+    view = main_quorum_status(cluster_facts)
     if view is None:
         return
     returning_votes = sum(candidate.votes for candidate in returning)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.preflight import ACCEPTANCE_TEST_FAILS
@@ -12,6 +11,7 @@ from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.features.membership import join_checks as joining
 from pvefleet.features.membership import preflight, preflight_network
 from pvefleet.features.membership.preflight_records import Candidate, Pairs, PreflightReport, PreflightRow
+from pvefleet.features.membership.removal import restrict_to_nodes
 from pvefleet.features.reporting.fields import common_fields
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
@@ -36,15 +36,11 @@ def preflight_report(
             join_findings += preflight_network.network_findings(cluster, pairs, [row.name for row in rows])
     pending = [row.name for row in rows if row.comes]
     if len(pending) > (record is None):
-        first = tuple(node for node in cluster.nodes if node.name == pending[0])
-        join_findings += joining.sole_member_watchdog_findings(
-            restrict_to_nodelist(cluster) if record else replace(cluster, nodes=first)
-        )
-    key_findings = (
-        [finding for node in restrict_to_nodelist(cluster).responding_nodes for finding in host_key_findings(node)]
-        if record
-        else []
-    )
+        members = restrict_to_nodelist(cluster) if record else restrict_to_nodes(cluster, pending[:1])
+        join_findings += joining.sole_member_watchdog_findings(members)
+    key_findings = [
+        finding for node in restrict_to_nodelist(cluster).responding_nodes for finding in host_key_findings(node)
+    ]
     findings = [*identity_findings(cluster), *join_findings, *key_findings, *_suite_findings(cluster, suite)]
     return PreflightReport(
         **common_fields(cluster, findings),

@@ -44,14 +44,12 @@ def expected_votes_for_removal(cluster: Cluster, leaving: Sequence[str], *, with
     the sum of the nodelist. Each removal lowers that sum, so votes that suffice at the start also suffice at the end.
     *with_qdevice* says whether the QDevice is still configured during the removal.
     """
-    status, members, record = expected.main_quorum_status(cluster), cluster.membership, cluster.corosync_conf
-    if status is None or record is None:
+    status, members = expected.main_quorum_status(cluster), cluster.membership
+    if status is None or cluster.corosync_conf is None:
         return 0
     staying = sum(member.votes for member in status.members if members.name_of(member.nodeid) not in leaving)
     cast = status.qdevice.votes if with_qdevice and status.qdevice else 0
-    configured = sum(peer.votes for peer in members.peers)
-    if with_qdevice:
-        configured += configured_qdevice_votes(record.conf) or 0
+    configured = votes_after_each_removal(cluster, leaving, with_qdevice=with_qdevice)[0]
     return 0 if staying + cast >= configured // 2 + 1 else staying + cast
 
 

@@ -30,7 +30,7 @@ from pvefleet.features.membership.kept_guests import other_instances
 from pvefleet.features.membership.separated_guests import guest_confs, shutdown_steps
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.outside import same_guest
-from pvefleet.model.membership import in_no_cluster
+from pvefleet.model.membership import in_no_cluster, own_conf
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.separated import separated_nodes
 from pvefleet.model.nodes.standing import Standing, cluster_conf
@@ -139,9 +139,9 @@ def guests_found_elsewhere(cluster: Cluster, name: str) -> frozenset[int]:
     return frozenset(
         guest.vmid
         for guest in _foreign_guests(node)
-        if (own_conf := own_confs.get((guest.vmid, guest.type)))
+        if (conf := own_confs.get((guest.vmid, guest.type)))
         and (other_conf := cluster_confs.get((guest.vmid, guest.type)))
-        and same_guest(own_conf, other_conf)
+        and same_guest(conf, other_conf)
     )
 
 
@@ -167,9 +167,7 @@ def _duplicate_guest_findings(cluster: Cluster, node: ClusterNode, *, is_separat
 
 def is_last_node(cluster: Cluster, name: str) -> bool:
     """Return whether the node is alone in its nodelist, so that no other node can share its guests or storages."""
-    node = cluster.node(name)
-    file = node.conf_cluster_file.or_none or node.conf_running_file.or_none
-    record = cluster_conf(cluster)
+    file, record = own_conf(cluster.node(name)), cluster_conf(cluster)
     return file is not None and len(file.conf.nodes) == 1 and (record is None or len(record.conf.nodes) == 1)
 
 

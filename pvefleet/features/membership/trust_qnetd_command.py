@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import NodeError, UsageError
 from pvefleet.core.inventory import Endpoint, NodeEntry, SshDestination
-from pvefleet.core.node import Node
+from pvefleet.core.node import Node, close_all
 from pvefleet.features.access.trust.command import verify_and_pin
 from pvefleet.features.access.trust.report import TrustReport, TrustRow, TrustState
 from pvefleet.features.membership.join_scripts import pin_and_test_login
@@ -71,11 +71,9 @@ def trust_qnetd(fleet: Fleet, address: str, *, fingerprint: str, yes: bool) -> T
         outcomes = fleet.fan_out(lambda node: _read_keys(node, address, pinned_types), nodes=nodes, seconds=_TIMEOUT)
         keys_by_node = {outcome.node: outcome.value for outcome in outcomes if outcome.value is not None}
         unreachable = tuple(
-            TrustRow(
-                outcome.node, TrustState.UNREACHABLE, "", "", outcome.error.message if outcome.error else "no response"
-            )
+            TrustRow(outcome.node, TrustState.UNREACHABLE, "", "", outcome.error.message)
             for outcome in outcomes
-            if outcome.value is None
+            if outcome.error
         )
         host_keys = {keys.server_host_key for keys in keys_by_node.values() if keys.server_host_key}
         if len(host_keys) != 1:
@@ -103,8 +101,7 @@ def trust_qnetd(fleet: Fleet, address: str, *, fingerprint: str, yes: bool) -> T
             for node in responding
         )
     finally:
-        for node in nodes:
-            node.close()
+        close_all(nodes)
     return TrustReport(str(inventory.known_hosts), (server, *rows, *unreachable))
 
 
