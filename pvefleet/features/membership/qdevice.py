@@ -100,12 +100,13 @@ class _QdeviceChange(Procedure[QdevicePremise]):
                 f"no node of {cluster.name} is a cluster member; create the cluster first",
                 hint=suggest(TaskCall("-H", cluster.nodes[0].name, "cluster.create", cluster.name)),
             )
+        states = qnetd_checks.member_states(cluster)
         return QdevicePremise(
             nodes=nodes,
-            through=qnetd_checks.choose_login_node(cluster),
+            through=next((state.node for state in states if state.server), nodes[0]),
             configured=bool(qnetd_checks.configured_qnetd_host(cluster)),
             works=qnetd_checks.qdevice_works(cluster, address=self.qnetd),
-            without_package=qnetd_checks.nodes_without_package(cluster),
+            without_package=tuple(state.node for state in states if not state.installed),
             qnetd_not_running=not qnetd_checks.qnetd_is_running(cluster).met,
             timeout=timers.rejoin,
         )
@@ -168,7 +169,7 @@ class SetUpQdevice(_QdeviceChange):
             is_new=True,
             total=len(nodes) + 1,
             before=setup_precheck_commands(through, nodes, self.qnetd),
-            settled=(partial(qnetd_checks.setup_has_not_failed, through=through, task=QDEVICE_TASK),),
+            settled=(partial(qnetd_checks.setup_has_not_failed, through=through),),
             revert=Revert.on_undo(remove_qdevice_step(through, nodes, timeout=timeout, title="remove the QDevice")),
         )
 
@@ -270,7 +271,7 @@ def _clean_step(premise: QdevicePremise) -> ActionStep:
         continues_after_failure=True,  # pvecm fails if corosync.conf no longer has the QDevice.
         act=(remove, *clean, Command(through, ("corosync-cfgtool", "-R"), 20.0)),
         gives_quorum=ReleasedStarts(),
-        done=(partial(qnetd_checks.has_no_leftovers, nodes=nodes, through=through, task=QDEVICE_TASK),),
+        done=(partial(qnetd_checks.has_no_leftovers, nodes=nodes, through=through),),
         settled=(partial(removal.are_remaining_nodes_healthy, staying=nodes),),
         timeout=_POLL_TIMEOUT + premise.timeout,
         hidden_if_done=True,

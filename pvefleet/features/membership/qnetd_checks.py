@@ -23,6 +23,7 @@ from pvefleet.core.findings.qdevice import (
     QNETD_USED_BY_OTHERS,
 )
 from pvefleet.facts.quorum.qnetd import QnetdFacts, QnetdServer, QnetdSide
+from pvefleet.features.membership.qdevice_steps import QDEVICE_TASK
 from pvefleet.features.membership.removal import is_qdevice_removed
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes.standing import Standing, cluster_conf, restrict_to_nodelist
@@ -69,7 +70,7 @@ def setup_findings(cluster: Cluster, *, install: bool) -> Iterator[Finding]:
     if qdevice_works(cluster, address=qnetd_facts.address):
         return
     nodes, current_host = cluster_node_names(cluster), configured_qnetd_host(cluster)
-    sides = _node_states(qnetd_facts, nodes)
+    sides = member_states(cluster)
     if current_host not in ("", qnetd_facts.address):
         yield OTHER_QDEVICE.finding(cluster.name, f"cluster {cluster.name} already has a QDevice on {current_host}")
     if len(nodes) % 2:
@@ -124,7 +125,7 @@ def leftover_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each node with QDevice leftovers, if the cluster has no QDevice."""
     if configured_qnetd_host(cluster):
         return
-    for side in _node_states(cluster.qnetd_server or _NO_FACTS, cluster_node_names(cluster)):
+    for side in member_states(cluster):
         if _describe_leftovers(side):
             yield QDEVICE_LEFTOVERS.finding(
                 side.node, f"{side.node} still has {_describe_leftovers(side)} from a previous QDevice"
@@ -143,20 +144,9 @@ def purge_findings(cluster: Cluster) -> Iterator[Finding]:
         yield QNETD_USED_BY_OTHERS.finding(qnetd_facts.address, message)
 
 
-def choose_login_node(cluster: Cluster) -> str:
-    """Return the first cluster node that can log in to the QNetd server, or else the first cluster node."""
-    nodes = cluster_node_names(cluster)
-    with_login = (side.node for side in _node_states(cluster.qnetd_server or _NO_FACTS, nodes) if side.server)
-    return next(with_login, nodes[0] if nodes else "")
-
-
-def nodes_without_package(cluster: Cluster) -> tuple[str, ...]:
-    """Return the cluster nodes on which corosync-qdevice is not installed."""
-    return tuple(
-        side.node
-        for side in _node_states(cluster.qnetd_server or _NO_FACTS, cluster_node_names(cluster))
-        if not side.installed
-    )
+def member_states(cluster: Cluster) -> tuple[QnetdSide, ...]:
+    """Return the QDevice state of each node in the nodelist on which it was read."""
+    return _node_states(cluster.qnetd_server or _NO_FACTS, cluster_node_names(cluster))
 
 
 def qnetd_is_running(cluster: Cluster) -> Verdict:
@@ -181,9 +171,9 @@ def packages_are_ready(cluster: Cluster, *, nodes: Sequence[str]) -> Verdict:
     return qnetd_is_running(cluster)
 
 
-def has_no_leftovers(cluster: Cluster, *, nodes: Sequence[str], through: str, task: str) -> Verdict:
+def has_no_leftovers(cluster: Cluster, *, nodes: Sequence[str], through: str) -> Verdict:
     """Check that an earlier QDevice left nothing behind. A working QDevice or a running setup is not a leftover."""
-    running = task_on(cluster, node=through, task=task)
+    running = task_on(cluster, node=through, task=QDEVICE_TASK)
     if (running and running.running) or is_qdevice_voting(restrict_to_nodelist(cluster)).met:
         return MET
     for node in nodes:
@@ -195,11 +185,11 @@ def has_no_leftovers(cluster: Cluster, *, nodes: Sequence[str], through: str, ta
     return is_qdevice_removed(cluster, staying=nodes)
 
 
-def setup_has_not_failed(cluster: Cluster, *, through: str, task: str) -> Verdict:
+def setup_has_not_failed(cluster: Cluster, *, through: str) -> Verdict:
     """Fail permanently if the setup task has ended without configuring a QDevice, because waiting cannot help."""
     record = cluster_conf(cluster)
     unconfigured = record is not None and record.conf.qdevice is None
-    ended = unconfigured and is_not_running(cluster, node=through, task=task).met
+    ended = unconfigured and is_not_running(cluster, node=through, task=QDEVICE_TASK).met
     return failed_permanently("pvecm qdevice setup ended without configuring a QDevice") if ended else MET
 
 
