@@ -16,7 +16,6 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.needs import needs_from_config
 from pvefleet.features.guests.replicas.lost_disks import datasets_of_guest, guests_without_disks
 from pvefleet.features.guests.storages import volumes_of
-from pvefleet.features.membership.join_premise import InheritedGuests
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import assigned_by_any
 from pvefleet.model.node import ClusterNode
@@ -54,6 +53,21 @@ class FormerGuest:
     disks: Disks
     detail: str
     pool: UnavailablePool | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class InheritedGuests:
+    """The VMIDs that a node takes over from its former installation. A join starts none of them.
+
+    Attributes:
+        onboot: the non-HA guests with onboot whose disks exist.
+        others: the other non-HA guests whose disks exist.
+        unverified: the guests whose disks are missing or were not checked.
+    """
+
+    onboot: tuple[int, ...] = ()
+    others: tuple[int, ...] = ()
+    unverified: tuple[int, ...] = ()
 
 
 def former_guests(cluster: Cluster, node: ClusterNode, members: Sequence[ClusterNode]) -> list[FormerGuest]:

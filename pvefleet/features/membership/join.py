@@ -8,7 +8,7 @@ it never prompts. An interrupted join resumes from its current state.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import partial
 
@@ -18,6 +18,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.preflight import CLUSTER_HAS_QDEVICE, SSH_KEYS_NOT_EXCHANGED
 from pvefleet.core.formatting import count, listed
+from pvefleet.core.stored_names import stored_as
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import expected_findings
 from pvefleet.engine.cfs_locks import COROSYNC_CONF
@@ -44,9 +45,8 @@ from pvefleet.features.membership.delnode import (
     clear_stale_entry_step,
     delnode_step,
 )
-from pvefleet.features.membership.former_guests import inherited_guests
+from pvefleet.features.membership.former_guests import InheritedGuests, inherited_guests
 from pvefleet.features.membership.join_checks import JOIN_TASK
-from pvefleet.features.membership.join_premise import InheritedGuests, JoinPremise, Newcomer
 from pvefleet.features.membership.join_scripts import key_without_comment, member_options
 from pvefleet.features.membership.preflight_records import Candidate, Pairs
 from pvefleet.features.membership.qdevice_steps import remove_qdevice_step, setup_precheck_commands, setup_qdevice_step
@@ -57,6 +57,7 @@ from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.standing import Standing, cluster_conf, restrict_to_nodelist
 from pvefleet.model.quorum.qdevice import algorithm_suits_node_count
 from pvefleet.model.quorum.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
+from pvefleet.model.quorum.totem import Timers
 from pvefleet.model.runs import detached_tasks as detached
 
 _POLL_TIMEOUT = 5.0
@@ -67,6 +68,52 @@ class Transport(StrEnum):
 
     SSH = "ssh"
     API = "api"
+
+
+@dataclass(frozen=True, slots=True)
+class Newcomer:
+    """A node that is not a working member yet.
+
+    Attributes:
+        key: root's public SSH key, as an authorized_keys line.
+        listed: whether the node is already in the nodelist.
+        has_cluster_conf: whether the node also has the cluster configuration, so that its join only needs to be
+            completed.
+    """
+
+    candidate: Candidate
+    pve_name: str
+    key: str
+    listed: bool
+    has_cluster_conf: bool = field(metadata=stored_as("inside"))
+    guests: InheritedGuests = field(default_factory=InheritedGuests)
+
+
+@dataclass(frozen=True, slots=True)
+class JoinPremise:
+    """The facts on which the plan of a join depends.
+
+    Attributes:
+        through: the member that the new nodes contact. The next three fields are its address, SSH host keys and
+            certificate fingerprint.
+        members: the cluster's nodes before the join.
+        votes: the total votes of those members.
+        newcomers: the nodes to join, in order. Nodes whose join only needs to be completed come first.
+        device: the QNetd server of the QDevice to remove for the join; empty if there is no QDevice, or if it is kept.
+        timers: the corosync timers once all nodes have joined.
+        quorate: whether *through* has quorum. If not, removing a stale nodelist entry restores it.
+    """
+
+    through: str
+    address: str
+    host_keys: tuple[str, ...]
+    fingerprint: str
+    members: tuple[str, ...]
+    votes: int
+    newcomers: tuple[Newcomer, ...]
+    device: str
+    timers: Timers
+    quorate: bool = True
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,17 +7,18 @@ every other node.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from pvefleet.core.advice import NextStep, pvefleet_step, remark
+from pvefleet.core.advice import Fix, NextStep, manual_step, pvefleet_step, remark
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.removal import LEAVING_NODE_HAS_GUESTS, LEAVING_NODE_IS_REPLICA_TARGET
 from pvefleet.core.formatting import listed
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.core.remote_files import SINGLE_READ
+from pvefleet.core.stored_names import stored_as
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import expected_findings
 from pvefleet.engine.commands import Command
@@ -35,7 +36,7 @@ from pvefleet.features.guests.replicas import last_copy
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.maintenance.checks import ha_guests_have_left
-from pvefleet.features.maintenance.drain_plan import drain_findings, drain_impact, plan_drain
+from pvefleet.features.maintenance.drain_plan import DrainPlan, drain_findings, drain_impact, plan_drain
 from pvefleet.features.maintenance.guest_verdicts import guest_verdicts
 from pvefleet.features.maintenance.node_outage import power_off
 from pvefleet.features.membership import removal, remove_findings
@@ -43,15 +44,16 @@ from pvefleet.features.membership.delnode import LeavingNode, delnode_step
 from pvefleet.features.membership.qdevice_steps import remove_qdevice_step, setup_precheck_commands, setup_qdevice_step
 from pvefleet.features.membership.remove_drain import (
     ALL_GUESTS,
+    JobGroup,
     drain_for_removal_steps,
     end_maintenance_step,
     incoming_job_steps,
     incoming_jobs,
     reversed_job_groups,
 )
-from pvefleet.features.membership.remove_premise import RemovePremise, deferred_qdevice_note
 from pvefleet.features.migration.destination import READS
 from pvefleet.features.migration.migrate_and_failback import migration_row
+from pvefleet.features.replication.steps import OldJob
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.quorum import votes
@@ -63,6 +65,49 @@ _SHUTDOWN_TIMEOUT = 300.0
 _POLL_TIMEOUT = 15.0
 
 _CLEAN_UP = shell_script(__package__, "clean_up_node.sh", SINGLE_READ=SINGLE_READ)
+
+
+@dataclass(frozen=True, slots=True)
+class RemovePremise:
+    """The facts on which the plan of a removal depends.
+
+    Attributes:
+        leaving: the nodes to remove, in order.
+        addresses: the address of each of those nodes, by name.
+        away: the other nodes in the nodelist that are offline.
+        is_member: whether the node is a member and must therefore be shut down first.
+        device: the QNetd server of the QDevice to remove; empty if there is no QDevice, or if it is kept.
+        timeout: seconds to wait for quorum and a writable /etc/pve.
+        emptied: the plan for draining the node; None if no drain was requested.
+        jobs: the replication jobs of the drained guests, some of which will then target the node. Each group is deleted
+            in one step.
+        in_maintenance: whether the node is already in HA maintenance mode, which must be disabled while HA still knows
+            the node.
+        incoming_jobs: the replication jobs that already target the drained node. Their replicas are kept.
+    """
+
+    leaving: tuple[LeavingNode, ...]
+    addresses: Mapping[str, str]
+    away: tuple[str, ...]
+    is_member: bool = field(metadata=stored_as("runs"))
+    device: str
+    timeout: float = field(metadata=stored_as("within"))
+    emptied: DrainPlan | None = None
+    jobs: tuple[JobGroup, ...] = field(default=(), compare=False)
+    in_maintenance: bool = field(default=False, metadata=stored_as("rests"))
+    incoming_jobs: tuple[OldJob, ...] = ()
+
+
+def deferred_qdevice_note(premise: RemovePremise) -> Fix:
+    """Return the advice for a QDevice that must be removed, but cannot be while other nodes are offline."""
+    if premise.is_member or not premise.device or not premise.away:
+        return ()
+    offline = ", ".join(premise.away)
+    return (
+        remark("The QDevice is still set up for the previous number of nodes"),
+        manual_step(f"Bring {offline} back online"),
+        pvefleet_step("Then remove the QDevice", TaskCall("cluster.qdevice-remove")),
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,8 +28,7 @@ from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.membership import kept_guests, reset_checks
 from pvefleet.features.membership.join_checks import JOIN_TASK
-from pvefleet.features.membership.remove import RemoveNode
-from pvefleet.features.membership.remove_premise import RemovePremise, deferred_qdevice_note
+from pvefleet.features.membership.remove import RemoveNode, RemovePremise, deferred_qdevice_note
 from pvefleet.features.membership.separated_guests import guest_confs, release_steps
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import is_in_nodelist

@@ -12,8 +12,7 @@ from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.engine.steps import Step
-from pvefleet.features.membership.join import JoinCluster, Transport
-from pvefleet.features.membership.join_premise import JoinPremise
+from pvefleet.features.membership.join import JoinCluster, JoinPremise, Transport
 from tests.support import kill_sweep
 from tests.support.conf_stage import AUTHORIZED_KEYS
 from tests.support.in_memory.process import Killed

@@ -13,8 +13,8 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.reports.runs import RunEvent, RunState
+from pvefleet.features.membership.former_guests import InheritedGuests
 from pvefleet.features.membership.join import JoinCluster
-from pvefleet.features.membership.join_premise import InheritedGuests
 from pvefleet.features.membership.preflight_records import Candidate, Pairs
 from pvefleet.features.membership.preflight_report import preflight_report
 from pvefleet.features.runbooks.list_show_print_command import list_runbooks
