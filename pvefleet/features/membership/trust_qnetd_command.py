@@ -88,14 +88,13 @@ def trust_qnetd(fleet: Fleet, address: str, *, fingerprint: str, yes: bool) -> T
         server = verify_and_pin(fleet, inventory, f"{address}:{_SSH_PORT}", key, fingerprint=fingerprint, yes=yes)
         if server.state not in (TrustState.KNOWN, TrustState.ADDED):
             return TrustReport(str(inventory.known_hosts), (server,))
-        pin = f"{key.type} {key.base64}"
         responding = [node for node in nodes if node.name in keys_by_node]
-        before = _test_logins(fleet, responding, address, pin)
+        before = _test_logins(fleet, responding, address, key.text)
         new = [node for node in responding if before[node.name]]
         refused = (
             _authorize_on_server(fleet, address, [keys_by_node[node.name].user_key for node in new]) if new else ""
         )
-        after = _test_logins(fleet, new, address, pin)
+        after = _test_logins(fleet, new, address, key.text)
         rows = tuple(
             _row(node.name, keys_by_node[node.name].user_key, before[node.name], after.get(node.name, ""), refused)
             for node in responding

@@ -38,6 +38,11 @@ class HostKey:
     line: int = 0
 
     @property
+    def text(self) -> str:
+        """``TYPE BASE64``, as in a ``.pub`` file without its comment."""
+        return f"{self.type} {self.base64}"
+
+    @property
     def fingerprint(self) -> str:
         """``SHA256:…``, as `ssh-keygen -lf` prints it."""
         digest = hashlib.sha256(base64.b64decode(self.base64)).digest()
@@ -132,7 +137,7 @@ def append(path: Path, key: HostKey, *, additional: bool = False) -> bool:
                     hint=f"if {key.name} was reinstalled, remove that line first",
                 )
         gap = b"\n" if data and not data.endswith(b"\n") else b""
-        os.write(handle, gap + f"{key.name} {key.type} {key.base64}\n".encode())
+        os.write(handle, gap + f"{key.name} {key.text}\n".encode())
         os.fsync(handle)
     except OSError as error:
         raise HostKeysError(f"cannot write the SSH host keys to {path}: {error.strerror}") from error
@@ -147,7 +152,7 @@ def remove(path: Path, key: HostKey) -> None:
     Raises:
         HostKeysError: the file cannot be written.
     """
-    appended = f"{key.name} {key.type} {key.base64}\n".encode()
+    appended = f"{key.name} {key.text}\n".encode()
     try:
         with path.open("r+b") as file:
             fcntl.flock(file, fcntl.LOCK_EX)

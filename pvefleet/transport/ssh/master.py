@@ -210,7 +210,7 @@ def _pins(hop: Hop, known: KnownHosts) -> tuple[HostKey, ...]:
 
 def _known_hosts_text(hops: tuple[Hop, ...], known: KnownHosts) -> str:
     return "".join(
-        f"{'@revoked ' if known.revoked(hop.name, key) else ''}{hop.name} {key.type} {key.base64}\n"
+        f"{'@revoked ' if known.revoked(hop.name, key) else ''}{hop.name} {key.text}\n"
         for hop in hops
         for key in _pins(hop, known)
     )

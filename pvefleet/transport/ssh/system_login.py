@@ -162,12 +162,13 @@ def scan_host_key(entry: NodeEntry | GatewayEntry, seconds: float, pinned: Seque
     if result.exit == _NOT_FOUND:
         raise cannot_start("ssh-keyscan", FileNotFoundError("it is not installed"))
     lines = result.text.splitlines()
-    offered = [fields[1:] for fields in map(str.split, lines) if len(fields) == 3 and fields[0] != "#"]
+    offered = [
+        HostKey(entry.name, fields[1], fields[2])
+        for fields in map(str.split, lines)
+        if len(fields) == 3 and fields[0] != "#"
+    ]
     if not offered:
         raise unreachable(entry.name, [(str(endpoint), TIMEOUT_FAILURES[LoginStage.CONNECTING])])
     known = entry.host_keys if isinstance(entry, NodeEntry) else ()
-    pins = [[pin.type, pin.base64] for pin in pinned]
-    kind, key = max(
-        offered, key=lambda fields: (" ".join(fields) in known, fields in pins, fields[0] == "ssh-ed25519", fields)
-    )
-    return HostKey(entry.name, kind, key)
+    pins = {pin.text for pin in pinned}
+    return max(offered, key=lambda key: (key.text in known, key.text in pins, key.type == "ssh-ed25519", key.text))

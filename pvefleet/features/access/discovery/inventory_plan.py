@@ -55,11 +55,6 @@ class Member:
         return next((endpoint for endpoint in endpoints if str(endpoint) == address), None)
 
 
-def newest_view(views: Iterable[Neighbours]) -> Neighbours:
-    """Return the view of the node that has the newest corosync.conf. In a tie, return the first."""
-    return max(views, key=lambda view: view.config_version)
-
-
 def nodes_at_address(inventory: Inventory, host: str, port: int) -> tuple[NodeEntry, ...]:
     """Return the nodes in hosts.toml that have the address *host*. A *port* of 0 matches any port."""
     return tuple(
@@ -109,26 +104,23 @@ def entry_for(node: Neighbour, like: NodeEntry, view: Neighbours, endpoint: Endp
     )
 
 
-def check_host_keys_agree(views: Sequence[tuple[str, Neighbours]]) -> None:
+def check_host_keys_agree(views: Sequence[Neighbours]) -> None:
     """Refuse if two nodes know different host keys for a third node, because one of them may be an impostor."""
-    first: dict[tuple[str, str], tuple[str, str]] = {}
-    for witness, view in views:
-        for node, keys in (view.host_keys or {}).items():
+    first: dict[tuple[str, str], Neighbours] = {}
+    for view in views:
+        for node, keys in view.host_keys.items():
             for key in keys:
-                kind, _, blob = key.partition(" ")
-                other, known = first.setdefault((node, kind), (witness, blob))
-                if other != witness and known != blob and key not in _keys_known_to(views, other, node):
+                kind = key.partition(" ")[0]
+                other = first.setdefault((node, kind), view)
+                if other.name != view.name and key not in other.host_keys[node]:
                     hint = native_step(
                         f"check the key at the console of {node} with ssh-keygen -lf "
                         f"/etc/ssh/{_host_key_file(kind)}, then run on {node}",
                         "pvecm updatecerts",
                         node=node,
                     )
-                    raise Refused(f"{other} and {witness} have different SSH host keys for {node} ({kind})", hint=hint)
-
-
-def _keys_known_to(views: Sequence[tuple[str, Neighbours]], witness: str, node: str) -> tuple[str, ...]:
-    return next((view.host_keys or {}).get(node, ()) for name, view in views if name == witness)
+                    message = f"{other.name} and {view.name} have different SSH host keys for {node} ({kind})"
+                    raise Refused(message, hint=hint)
 
 
 def _host_key_file(kind: str) -> str:
@@ -148,7 +140,7 @@ def check_same_cluster(
     keys_match = [
         bool(set(keys) & set(vouched))
         for entry in common
-        if (keys := pinned.get(entry.name)) and (vouched := (view.host_keys or {}).get(entry.pve_name))
+        if (keys := pinned.get(entry.name)) and (vouched := view.host_keys.get(entry.pve_name))
     ]
     if not common or (keys_match and not any(keys_match)):
         difference = "whose nodes have different SSH host keys" if common else "with different nodes"
@@ -171,9 +163,8 @@ def check_names_are_free(inventory: Inventory, cluster: str, members: Iterable[M
 
 def hosts_changes(inventory: Inventory, cluster: str, members: Sequence[Member], home: str) -> Iterator[HostsChange]:
     """Yield the changes that bring hosts.toml up to date. *home* is the directory that ``~`` stands for."""
-    existing = next((entry for entry in inventory.clusters if entry.name == cluster), None)
-    if existing is None:
-        others = inventory.clusters
+    others = inventory.clusters
+    if all(other.name != cluster for other in others):
         if len(others) == 1 and not others[0].default:
             # The only cluster so far was the implicit default. Keep it as the default.
             yield HostsChange(("clusters", others[0].name, "default"), True)
@@ -211,12 +202,7 @@ def gateway_table(gateway: GatewayEntry, home: str) -> dict[str, Any]:
 
 def node_overrides(inventory: Inventory, cluster: str, members: Iterable[Member], home: str) -> Iterator[HostsChange]:
     """Yield per-node settings for new nodes that the cluster-wide settings in *inventory* do not fit."""
-    entries = {
-        entry.name: entry
-        for cluster_entry in inventory.clusters
-        if cluster_entry.name == cluster
-        for entry in cluster_entry.nodes
-    }
+    entries = {entry.name: entry for entry in inventory.nodes}
     for member in members:
         if member.listed is None:
             entry = entries[member.entry.name]
@@ -239,11 +225,10 @@ def report_rows(
         )
         yield DiscoveredNode(member.entry.name, listed, member.via, member.pinned, _note(member))
     names = {member.entry.name for member in members}
-    for cluster_entry in inventory.clusters:
-        for entry in cluster_entry.nodes if cluster_entry.name == cluster else ():
-            if entry.name not in names:
-                note = f"not a member of cluster {cluster}; remove the node from hosts.toml unless you plan to join it"
-                yield DiscoveredNode(entry.name, Listed.NO_MEMBER, "", "", note)
+    for entry in inventory.nodes:
+        if entry.cluster == cluster and entry.name not in names:
+            note = f"not a member of cluster {cluster}; remove the node from hosts.toml unless you plan to join it"
+            yield DiscoveredNode(entry.name, Listed.NO_MEMBER, "", "", note)
 
 
 def _note(member: Member) -> str:

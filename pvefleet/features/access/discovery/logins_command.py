@@ -48,7 +48,7 @@ class Logins(FirstLogin):
             raise Refused(f"{address} is the Proxmox VE node {view.name}, which is not in a cluster yet", hint=hint)
         existing = next((cluster for cluster in self.inventory.clusters if cluster.name == view.cluster), None)
         if existing:
-            pinned = {entry.name: [_key_text(key) for key in self.known.keys(entry.name)] for entry in existing.nodes}
+            pinned = {entry.name: [key.text for key in self.known.keys(entry.name)] for entry in existing.nodes}
             rules.check_same_cluster(existing, view, pinned, self.inventory.path)
         return view.cluster, self._members(first, view, existing)
 
@@ -57,8 +57,8 @@ class Logins(FirstLogin):
         from pvefleet.transport.ssh.user_config import ssh_settings
 
         if first.gateway in {gateway.name for gateway in self.gateways} and not self.options.gateway:
-            member_keys = {key for keys in (view.host_keys or {}).values() for key in keys}
-            has_member_key = any(_key_text(key) in member_keys for key in self.known.keys(first.gateway))
+            member_keys = {key for keys in view.host_keys.values() for key in keys}
+            has_member_key = any(key.text in member_keys for key in self.known.keys(first.gateway))
             if has_member_key or any(same_host(first.gateway, node.name) for node in view.nodes):
                 return True
         first_settings = ssh_settings(self.typed)
@@ -121,9 +121,8 @@ class Logins(FirstLogin):
         """Log in to every node that the responding nodes know."""
         first_keys = [key for key in self.keys if key.name == first.name]
         members: dict[str, Member] = {}
-        views = [(first_view.name, first_view)]
+        views, newest = [first_view], first_view
         for _ in range(_ROUNDS):
-            newest = rules.newest_view([view for _, view in views])
             new_members = [
                 self._locate_member(node, first, first_view, existing, first_keys)
                 for node in newest.nodes
@@ -136,9 +135,10 @@ class Logins(FirstLogin):
             for member in self._retry_with_openssh(self._log_in_to(new_members, peers), first_view, peers):
                 members[member.node.name] = member
                 if member.own_view:
-                    views.append((member.own_view.name, member.own_view))
+                    views.append(member.own_view)
             rules.check_host_keys_agree(views)
-        listed = {node.name for node in rules.newest_view([view for _, view in views]).nodes}
+            newest = max(views, key=lambda view: view.config_version)
+        listed = {node.name for node in newest.nodes}
         return tuple(member for name, member in members.items() if name in listed)
 
     def _locate_member(
@@ -193,7 +193,7 @@ class Logins(FirstLogin):
         known = self.known
         for member in members:
             if not known.keys(member.entry.name):
-                for key in (view.host_keys or {}).get(member.node.name, ()):
+                for key in view.host_keys.get(member.node.name, ()):
                     kind, _, blob = key.partition(" ")
                     self.keys.append(HostKey(member.entry.name, kind, blob))
 
@@ -262,7 +262,3 @@ def _login_error(error: NodeError | None) -> str:
     if isinstance(error, Unreachable) and error.reason is UnreachableReason.HOST_KEY_UNKNOWN:
         return f"no reachable node knows this node's SSH host key; verify it with: {PROGRAM} cluster.trust {error.node}"
     return error.message.removeprefix(f"{error.node} ") if error else ""
-
-
-def _key_text(key: HostKey) -> str:
-    return f"{key.type} {key.base64}"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from parsers.errors import ParseError
@@ -62,7 +62,7 @@ class Neighbours:
         cluster: the cluster's name; empty for a standalone node.
         config_version: the version of the corosync.conf that was used.
         nodes: every node in that file, including this one.
-        host_keys: the known host keys of each node, as type and base64.
+        host_keys: the host keys that the node could read, as type and base64, by node.
         bmc: the address of this node's BMC; empty if it is unknown.
         sshd: the address and port at which the login has arrived on the node; None if unknown, as under sudo.
     """
@@ -71,7 +71,7 @@ class Neighbours:
     cluster: str = ""
     config_version: int = 0
     nodes: tuple[Neighbour, ...] = ()
-    host_keys: Mapping[str, tuple[str, ...]] | None = None
+    host_keys: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     bmc: str = ""
     sshd: Endpoint | None = None
 
@@ -112,7 +112,7 @@ def parse_neighbours(reading: NodeReading, contacted_as: str) -> Neighbours:
         cluster=conf.cluster_name,
         config_version=conf.config_version,
         nodes=tuple(Neighbour(node.name, node.addresses, ips.get(node.name, "")) for node in conf.nodes if node.name),
-        host_keys=answers.read("host-keys", "/etc/pve/nodes/*/ssh_known_hosts", _host_keys).or_none,
+        host_keys=answers.read("host-keys", "/etc/pve/nodes/*/ssh_known_hosts", _host_keys).or_else({}),
         bmc=_bmc(answers),
         sshd=answers.read("ssh-connection", "SSH_CONNECTION", _sshd).or_none,
     )

@@ -113,7 +113,7 @@ def _trust_host(
     except NodeError as error:
         return TrustRow(entry.name, TrustState.UNREACHABLE, "", "", error.message)
     if isinstance(entry, NodeEntry) and entry.host_keys:
-        if f"{key.type} {key.base64}" in entry.host_keys:
+        if key.text in entry.host_keys:
             return TrustRow(key.name, TrustState.KNOWN, key.type, key.fingerprint, "")
         if not fingerprint:
             note = (
