@@ -194,7 +194,7 @@ def test_discover_adds_an_unreachable_member_with_the_address_from_its_peers(sit
     report = run_discover(site, hosts, cluster.first.endpoint)
 
     assert report.nodes[2].address == ""
-    assert report.nodes[2].note.startswith("is unreachable: ")
+    assert report.nodes[2].note.startswith("pve03 is unreachable: ")
     assert str(load_inventory(hosts).nodes[2].endpoint) == "127.0.0.13:22"
 
 

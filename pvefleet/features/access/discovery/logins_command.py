@@ -261,4 +261,4 @@ def pin_host_keys(inventory: Inventory, keys: Sequence[HostKey]) -> None:
 def _login_error(error: NodeError | None) -> str:
     if isinstance(error, Unreachable) and error.reason is UnreachableReason.HOST_KEY_UNKNOWN:
         return f"no reachable node knows this node's SSH host key; verify it with: {PROGRAM} cluster.trust {error.node}"
-    return error.message.removeprefix(f"{error.node} ") if error else ""
+    return error.message if error else ""
