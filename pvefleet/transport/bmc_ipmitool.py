@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from dataclasses import replace
+from functools import cache
 
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.bmc import SLOW_BMC_HINT, BmcError, BmcLog, BmcUnreachable, Power, PowerReading
@@ -50,11 +51,10 @@ class IpmitoolBmc:
         self.node = node
         self.where = f"ipmitool {entry.endpoint}"
         self._entry = entry
-        self._password = password
+        self._password = cache(password)
         self._clock = clock
         self._path = path
         self._seconds = entry.timeout_seconds or _TIMEOUT
-        self._secret: str | None = None
 
     def status(self) -> PowerReading:
         """Run ``chassis power status``; see :meth:`pvefleet.core.bmc.Bmc.status`."""
@@ -107,16 +107,15 @@ class IpmitoolBmc:
         # -v would change the format of the event list.
         verbose, factor = ((), _EVENT_LOG_FACTOR) if command == LIST_EVENTS else (("-v",), 1)
         argv = ("ipmitool", *self._session_options(), *verbose, *command)
-        if self._secret is None:
-            self._secret = self._password()
-        environment = {"PATH": self._path, "LC_ALL": "C.UTF-8", "TZ": "UTC", "HOME": "/", "IPMI_PASSWORD": self._secret}
+        secret = self._password()
+        environment = {"PATH": self._path, "LC_ALL": "C.UTF-8", "TZ": "UTC", "HOME": "/", "IPMI_PASSWORD": secret}
         result = LocalNode("this workstation", environment).run(argv, timeout=self._seconds * factor)
         if result.exit == 0:
             return result
         if result.exit == _NOT_FOUND:
             hint = 'install it (on Debian: apt install ipmitool), or set type = "redfish" in hosts.toml'
             raise BmcError(self.node, "ipmitool is not installed on this workstation", hint=hint)
-        output = (result.error_text.strip() or result.text).replace(self._secret or "\0", "***")
+        output = (result.error_text.strip() or result.text).replace(secret or "\0", "***")
         lines = _failure_lines(output)
         reason = "; ".join(lines) or f"ipmitool exited with code {result.exit}"
         hint = next((hint for pattern, hint in _HINTS.items() if any(re.search(pattern, line) for line in lines)), "")

@@ -10,7 +10,7 @@ import json
 import re
 from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
-from functools import partial
+from functools import cache, partial
 from typing import Any
 from urllib.parse import urljoin, urlsplit
 
@@ -54,10 +54,9 @@ class RedfishBmc:
         self.node = node
         self.where = f"redfish {entry.endpoint}"
         self._entry = entry
-        self._password = password
+        self._password = cache(password)
         self._clock = clock
         self._seconds = entry.timeout_seconds or _TIMEOUT
-        self._login = ""
         self._path = ""
 
     def status(self) -> PowerReading:
@@ -138,18 +137,15 @@ class RedfishBmc:
 
     def _system(self) -> Mapping[str, Any]:
         if not self._path:
-            systems = _text(_table(self._request_json("/redfish/v1/"), "Systems"), _ID)
-            if not systems.startswith("/"):
+            systems = _link(self._request_json("/redfish/v1/"), "Systems")
+            if not systems:
                 raise self._error("does not list any Redfish systems")
-            members = self._request_json(systems).get("Members")
-            self._path = self._select_system(
-                [_text(member, _ID) for member in members or () if isinstance(member, dict)]
-            )
+            self._path = self._select_system(_links(self._request_json(systems), "Members"))
         return self._request_json(self._path)
 
     def _select_system(self, paths: Sequence[str]) -> str:
         """Return the path of the system that hosts.toml names, or of the only system."""
-        by_id = {path.rstrip("/").rpartition("/")[2]: path for path in paths if path.startswith("/")}
+        by_id = {path.rstrip("/").rpartition("/")[2]: path for path in paths}
         wanted = self._entry.system
         if wanted in by_id:
             return by_id[wanted]
@@ -198,8 +194,7 @@ class RedfishBmc:
 
     def _send(self, path: str, body: Mapping[str, str] | None) -> http_request.Response:
         entry = self._entry
-        if not self._login:
-            self._login = http_request.basic_authorization(entry.user, self._password())
+        login = http_request.basic_authorization(entry.user, self._password())
         try:
             tls = http_request.tls_context(ca_file=entry.cafile)
         except OSError as error:
@@ -211,7 +206,7 @@ class RedfishBmc:
                 http_request.Server(entry.endpoint, tls, entry.fingerprint),
                 path,
                 body,
-                headers={"Accept": "application/json", "Authorization": self._login, "Connection": "close"},
+                headers={"Accept": "application/json", "Authorization": login, "Connection": "close"},
                 timeout=self._seconds,
                 max_bytes=_MAX_RESPONSE_MB * 10**6 + 1,
             )

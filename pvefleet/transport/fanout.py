@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import heapq
 import queue
 import threading
 import time
@@ -51,25 +50,24 @@ def fan_out(
     finished: queue.SimpleQueue[tuple[int, Outcome[T]]] = queue.SimpleQueue()
     outcomes: dict[int, Outcome[T]] = {}
     local_failures: list[LocalFailure] = []
-    running: list[tuple[float, int]] = []
+    deadlines: dict[int, float] = {}
     waiting = list(enumerate(nodes))[::-1]
     while len(outcomes) < len(nodes):
-        running = [entry for entry in running if entry[1] not in outcomes]
-        heapq.heapify(running)
-        while waiting and len(running) < limit:
+        while waiting and len(deadlines) < limit:
             index, node = waiting.pop()
-            heapq.heappush(running, (time.monotonic() + seconds, index))
+            deadlines[index] = time.monotonic() + seconds
             arguments = (index, node, work, finished, local_failures)
             try:
                 threading.Thread(target=_run_on_node, args=arguments, name=f"fan-out-{node.name}", daemon=True).start()
             except RuntimeError as error:
                 raise as_local_failure(error) from error
+        oldest = next(iter(deadlines))
         try:
-            index, outcome = finished.get(timeout=max(0.0, running[0][0] - time.monotonic()))
+            index, outcome = finished.get(timeout=max(0.0, deadlines[oldest] - time.monotonic()))
         except queue.Empty:
-            index = running[0][1]
-            outcome = _timeout_outcome(nodes[index], seconds)
-        if index not in outcomes:
+            index, outcome = oldest, _timeout_outcome(nodes[oldest], seconds)
+        if index in deadlines:
+            del deadlines[index]
             outcomes[index] = outcome
             on_outcome(outcome)
     if local_failures:

@@ -68,17 +68,11 @@ def login_failure(error: BaseException, stage: LoginStage) -> LoginFailure:
     return _handshake_failure(error, stage)
 
 
-def run_failure(node: str, program: str, error: BaseException, *, seconds: float, dropped: bool) -> NodeError:
-    """Return the error for a command that raised *error* instead of giving a result.
-
-    Args:
-        seconds: the command's timeout.
-        dropped: whether the connection has been lost.
-    """
-    command = CommandErrors(node, program, seconds)
+def run_failure(command: CommandErrors, error: BaseException, *, dropped: bool) -> NodeError:
+    """Return the error for a *command* that raised *error*. *dropped* says that the connection has been lost."""
     match error:
         case FloodError():
-            return output_limit_error(node, program)
+            return output_limit_error(command.node, command.program)
         case OverdueError(status=int(status)):
             return command.kept_open(status)
         case OverdueError():

@@ -16,6 +16,7 @@ import os
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from pvefleet.core.errors import InventoryError
@@ -121,28 +122,24 @@ def append(path: Path, key: HostKey, *, additional: bool = False) -> bool:
     """
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        handle = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o644)
+        with open(path, "a+b", buffering=0, opener=partial(os.open, mode=0o644)) as file:
+            fcntl.flock(file, fcntl.LOCK_EX)
+            file.seek(0)
+            data = file.read()
+            pinned = _parse(path, data).keys(key.name)
+            if any(old.base64 == key.base64 for old in pinned):
+                return False
+            for old in pinned:
+                if old.type == key.type and not additional:
+                    raise HostKeysError(
+                        f"{path} line {old.line} has a different {key.type} host key for {key.name}: {old.fingerprint}",
+                        hint=f"if {key.name} was reinstalled, remove that line first",
+                    )
+            gap = b"\n" if data and not data.endswith(b"\n") else b""
+            file.write(gap + f"{key.name} {key.text}\n".encode())
+            os.fsync(file)
     except OSError as error:
         raise HostKeysError(f"cannot write the SSH host keys to {path}: {error.strerror}") from error
-    try:
-        fcntl.flock(handle, fcntl.LOCK_EX)
-        data = os.pread(handle, os.fstat(handle).st_size, 0)
-        pinned = _parse(path, data).keys(key.name)
-        if any(old.base64 == key.base64 for old in pinned):
-            return False
-        for old in pinned:
-            if old.type == key.type and not additional:
-                raise HostKeysError(
-                    f"{path} line {old.line} has a different {key.type} host key for {key.name}: {old.fingerprint}",
-                    hint=f"if {key.name} was reinstalled, remove that line first",
-                )
-        gap = b"\n" if data and not data.endswith(b"\n") else b""
-        os.write(handle, gap + f"{key.name} {key.text}\n".encode())
-        os.fsync(handle)
-    except OSError as error:
-        raise HostKeysError(f"cannot write the SSH host keys to {path}: {error.strerror}") from error
-    finally:
-        os.close(handle)
     return True
 
 

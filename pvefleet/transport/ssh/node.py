@@ -95,28 +95,28 @@ class SshNode:
 
         As in a shell, a missing program gives exit status 127, and a program that is not executable gives 126.
         """
-        program = PurePosixPath(argv[0]).name
+        command = CommandErrors(self.name, PurePosixPath(argv[0]).name, timeout)
         try:
             connection = self._connected()
         except ConnectionDroppedError as error:
             log_action(self.name, f"reuse route {self.via}", "error: the connection was lost", time.monotonic())
-            raise run_failure(self.name, program, error, seconds=timeout, dropped=True) from error
-        return run_logged(self.name, argv, lambda: self._run(connection, argv, timeout, stdin))
+            raise command.lost_before() from error
+        return run_logged(self.name, argv, lambda: self._run(connection, command, argv, stdin))
 
-    def _run(self, connection: NodeConnection, argv: tuple[str, ...], timeout: float, stdin: bytes) -> CommandResult:
-        program = PurePosixPath(argv[0]).name
-        prepared = prepare_command(argv, timeout, sudo=self._by_sudo)
+    def _run(
+        self, connection: NodeConnection, command: CommandErrors, argv: tuple[str, ...], stdin: bytes
+    ) -> CommandResult:
+        prepared = prepare_command(argv, command.seconds, sudo=self._by_sudo)
         if not self._sessions.acquire(timeout=self._seconds):
-            busy = NotRunError(f"{MAX_SESSIONS} commands are already running", refused=True)
-            raise run_failure(self.name, program, busy, seconds=timeout, dropped=False)
+            raise command.no_session(f"{MAX_SESSIONS} commands are already running")
         try:
             result = _run_request(connection, prepared, stdin)
         except (SSHException, OSError, EOFError) as error:
-            raise self._command_failure(connection, program, error, timeout) from error
+            raise self._command_failure(connection, command, error) from error
         finally:
             self._sessions.release()
         if result is None:
-            raise CommandErrors(self.name, program, timeout).stopped()
+            raise command.stopped()
         return result
 
     def close(self) -> None:
@@ -182,7 +182,7 @@ class SshNode:
         except (SSHException, OSError, EOFError) as error:
             connection.close()
             log_action(self.name, "check sudo", "error: the connection was lost", started)
-            raise run_failure(self.name, "sudo", error, seconds=SUDO_SECONDS, dropped=True) from error
+            raise run_failure(CommandErrors(self.name, "sudo", SUDO_SECONDS), error, dropped=True) from error
         log_action(self.name, "check sudo", "error: timed out" if result is None else f"exit {result.exit}", started)
         return result is not None and result.exit == 0
 
@@ -191,9 +191,7 @@ class SshNode:
         self.connecting = False
         return self._finder.detours(self.entry) if self._rejected_key.allows_detour() else None
 
-    def _command_failure(
-        self, connection: NodeConnection, program: str, error: BaseException, seconds: float
-    ) -> NodeError:
+    def _command_failure(self, connection: NodeConnection, command: CommandErrors, error: BaseException) -> NodeError:
         dropped = not connection.is_connected
         frozen = isinstance(error, OverdueError) and not error.alive
         unanswered = isinstance(error, NotRunError) and not error.refused
@@ -201,7 +199,7 @@ class SshNode:
             if self._connection is connection:
                 self._connection = None
             connection.close()
-        return run_failure(self.name, program, error, seconds=seconds, dropped=dropped)
+        return run_failure(command, error, dropped=dropped)
 
 
 def _run_request(connection: NodeConnection, prepared: RemoteCommand, stdin: bytes) -> CommandResult | None:

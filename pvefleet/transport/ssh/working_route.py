@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from pvefleet.core.inventory import Inventory, NodeEntry
+from pvefleet.core.node import close_all
 from pvefleet.transport.ssh.connect import ssh_nodes
 from pvefleet.transport.ssh.hostkeys import find_host_key_and_route
 from pvefleet.transport.ssh.identity import Keyring
@@ -39,8 +40,7 @@ def find_working_route(
             nodes[0].run(("true",), timeout=_SECONDS)
             vias = {node.name: node.via for node in nodes}
         finally:
-            for node in nodes:
-                node.close()
+            close_all(nodes)
     return hops_to(entry.name, inventory, vias)
 
 
