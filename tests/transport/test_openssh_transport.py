@@ -200,6 +200,7 @@ def test_missing_or_hung_ssh_agent_is_reported_as_a_local_key_problem(site: Site
 
     assert (missing.reason, hanging.reason) == (Reason.KEY_FILE, Reason.KEY_FILE)
     assert "has no key to offer" in missing.message
+    assert missing.advice[-1].command == f"ssh -v -o BatchMode=yes {entry.name}"
     assert "SSH agent" in hanging.message
 
 

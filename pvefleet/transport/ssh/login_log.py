@@ -6,7 +6,7 @@ import re
 from collections import deque
 from dataclasses import replace
 
-from pvefleet.core.advice import native_step, pvefleet_step
+from pvefleet.core.advice import manual_step, native_step, pvefleet_step
 from pvefleet.core.errors import UnreachableReason as Reason
 from pvefleet.core.inventory import INTERACTIVE_TRANSPORT, Endpoint
 from pvefleet.core.task_call import TaskCall
@@ -50,7 +50,10 @@ _CANNOT_SIGN = LoginFailure(
 _NO_KEY = LoginFailure(
     Reason.KEY_FILE,
     "ssh on this workstation has no key to offer",
-    f"start or unlock the SSH agent, or load a key with ssh-add. Then {_TEST_HINT}",
+    (
+        manual_step("Start or unlock the SSH agent, or load a key with ssh-add"),
+        replace(_TEST_HINT, text=f"Then {_TEST_HINT.text}"),
+    ),
 )
 _PROMPTING = re.compile(r"Permission denied \([\w,-]*(password|keyboard-interactive)")
 _ACCEPTS_PASSWORD = f'; to enter a password or code, set transport = "{INTERACTIVE_TRANSPORT}" in hosts.toml'
