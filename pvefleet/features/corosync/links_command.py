@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import UsageError
@@ -11,6 +10,7 @@ from pvefleet.core.inventory import node_key
 from pvefleet.core.node import Node
 from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.remote_files import run_script
+from pvefleet.features.corosync.change_links import AddLink, ChangeLink, RemoveLink
 from pvefleet.features.corosync.link_findings import AddressProbe, parse_addresses, parse_link
 
 _TIMEOUT = 15.0
@@ -67,10 +67,8 @@ def inventory_link_addresses(fleet: Fleet, link: int) -> dict[str, str]:
     return {name: address for name, address in by_node.items() if address is not None}
 
 
-def add_link(fleet: Fleet, link: str, addresses: Sequence[str], *, disarm_ha: bool) -> Any:
+def add_link(fleet: Fleet, link: str, addresses: Sequence[str], *, disarm_ha: bool) -> AddLink:
     """Return the procedure that adds a link. A node that is not in *addresses* gets its address from hosts.toml."""
-    from pvefleet.features.corosync.change_links import AddLink
-
     number = parse_link(link)
     wanted = key_by_pve_name(fleet, parse_addresses(addresses))
     defaults = inventory_link_addresses(fleet, number)
@@ -78,22 +76,18 @@ def add_link(fleet: Fleet, link: str, addresses: Sequence[str], *, disarm_ha: bo
     return AddLink(link=number, addresses=wanted, usual=defaults, asked=probe, disarm_ha=disarm_ha)
 
 
-def remove_link(fleet: Fleet, link: str, *, disarm_ha: bool) -> Any:
+def remove_link(fleet: Fleet, link: str, *, disarm_ha: bool) -> RemoveLink:
     """Return the procedure that removes a link."""
-    from pvefleet.features.corosync.change_links import RemoveLink
-
     return RemoveLink(link=parse_link(link), asked=probe_addresses(fleet, ()), disarm_ha=disarm_ha)
 
 
 def change_link(
     fleet: Fleet, link: str, addresses: Sequence[str], over: str, over_addresses: Sequence[str], *, disarm_ha: bool
-) -> Any:
+) -> ChangeLink:
     """Return the procedure that changes a link's addresses. A node that is not in *addresses* keeps its address.
 
     *over* is the number of a link to add first, or empty for none. Its addresses are given as for :func:`add_link`.
     """
-    from pvefleet.features.corosync.change_links import ChangeLink
-
     number = parse_link(link)
     wanted = key_by_pve_name(fleet, parse_addresses(addresses))
     if not wanted:
