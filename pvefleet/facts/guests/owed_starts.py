@@ -30,6 +30,7 @@ class OwedStart:
         failed_node, failed_at: the latest failure of a node that owned the guest. Releases up to 0.6.0 recorded none.
         is_started: the command that recorded that failure was about to start the guest.
         left_at: the time of each failure after which the guest was moved, by node.
+        disks: the volume ID of each disk option at the time of those failures, by node.
         is_failback_off: the guest's HA failback was turned off while a node was missing, to protect that node's data.
     """
 
@@ -49,6 +50,7 @@ class OwedStart:
     failed_at: int = 0
     is_started: bool = False
     left_at: Mapping[str, int] = field(default_factory=dict)
+    disks: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     is_failback_off: bool = False
 
     def volumes_on(self, node: str) -> tuple[str, ...]:

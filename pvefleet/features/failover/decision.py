@@ -90,6 +90,15 @@ class Relocated:
         """The dataset or logical volume that has the data of each disk that is used as it is, by the disk's own."""
         return dict(zip(self.disks, self.kept_from, strict=False)) | {path: now for _, path, now in self.kept_volumes}
 
+    @property
+    def set_aside(self) -> dict[str, str]:
+        """The salvaged names that old disks get first, if a restore has renumbered them. Two may have to swap names."""
+        if list(self.kept_disks) == list(self.kept_disks.values()):
+            return {}
+        sources = (source.rpartition("/") for source in self.kept_disks.values())
+        in_place = ((parent, name) for parent, _, name in sources if not name.startswith("salvage-"))
+        return {f"{parent}/{name}": f"{parent}/salvage-{self.moment}-{name}" for parent, name in in_place}
+
     def saved_as(self, disk: str) -> str:
         """Return the snapshot that saves a kept disk. That of a logical volume is named like a salvaged volume."""
         parent, _, name = disk.rpartition("/")

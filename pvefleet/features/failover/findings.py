@@ -231,7 +231,7 @@ def failover_row(guest: Relocated, lost: str, now: float = 0.0) -> GuestMove:
     if guest.back:
         notes.append("the disks are rolled back to their last common replication snapshot")
     if kept := guest.kept_disks:
-        disks = "old" if list(kept) == list(kept.values()) else "salvaged"
+        disks = "old" if guest.set_aside or list(kept) == list(kept.values()) else "salvaged"
         notes.append(f"the guest starts from its {disks} disks on {guest.target}: {listed(list(kept.values()))}")
     if guest.destroyed_snapshots:
         notes.append(f"the rollback destroys newer snapshots on {guest.target}: {', '.join(guest.destroyed_snapshots)}")

@@ -24,6 +24,7 @@ from pvefleet.features.failover.prepare_disks import (
     prepare_command,
     starting_from,
 )
+from pvefleet.features.failover.salvage_steps import set_aside_steps
 from pvefleet.features.failover.takeover_steps import CONFIG_DIRECTORIES, disable_jobs_step, enable_jobs_step
 from pvefleet.features.guests.needs import Needs
 from pvefleet.features.guests.placement.target_node import TargetNode
@@ -164,7 +165,7 @@ def replica_is_intact(cluster: Cluster, *, guest: Relocated) -> Verdict:
     held = (pool.snapshots.get(name, ()) for name in guest.disks)
     complete = all(any(snapshot.name == guest.snapshot for snapshot in snapshots) for snapshots in held)
     if guest.kept_from:
-        names = zip(guest.disks, guest.kept_from, strict=True)
+        names = ((disk, guest.set_aside.get(source, source)) for disk, source in guest.kept_disks.items())
         complete = all(disk in pool.datasets or source in pool.datasets for disk, source in names)
     return (
         MET
@@ -188,6 +189,7 @@ def recovery_steps(recovery: ReplicaRecovery, names: tuple[str, str], *, max_par
     for node in (guest.target, *recovery.importing):
         yield end_imports_step(node, (guest,), id=f"imports/{guest.vmid}/{node}", source=recovery.source)
     if guest.prepared_disks:
+        yield from set_aside_steps(guest)
         yield _prepare_step(recovery)
     yield verify_replicas_step((guest,), id=f"replicas/{guest.vmid}", lost=recovery.source, since=guest.moment or 0)
     yield _move_config_step(recovery, names)

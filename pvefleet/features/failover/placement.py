@@ -34,7 +34,7 @@ from pvefleet.features.guests.placement.node_fit import can_start
 from pvefleet.features.guests.placement.target_node import TargetNode
 from pvefleet.features.guests.replicas.state import identity_doubt, outdated_config_notes
 from pvefleet.features.guests.startup import start_rank
-from pvefleet.model.copies.copy import NO_REPLICA, Copy, CopyKind, best_copy
+from pvefleet.model.copies.copy import NO_REPLICA, Copy, best_copy
 from pvefleet.model.evidence.last_write import LastWriteBounds
 from pvefleet.model.replicas.target_only import describe_writes
 
@@ -136,7 +136,7 @@ def _place(
         needs_restore = code == BACKUP_IS_NEWER or (is_doubtful and best_copy(terms.backups(guest.vmid)) is not None)
         return NotMoved(guest.vmid, guest.type, guest.name, why, tuple(rejected), unaccepted, needs_restore)
     start = should_start and not best.fit.obstacles
-    is_in_place = best.copy.kind is not CopyKind.SALVAGED
+    is_in_place = best.copy.volumes == tuple(disk.dataset for disk in guest.disks)
     best.place.reserve(guest, start=start)
     relocated = Relocated(
         vmid=guest.vmid,
@@ -233,7 +233,7 @@ def _offers(
     wanted = [disk.dataset for disk in guest.disks]
     for place in places:
         # Most nodes have no replica of most guests, which is cheap to detect.
-        pool = None if guest.vmid in place.replicas else place.pool
+        pool = None if guest.vmid in place.replicas or (guest.vmid, place.name) in place.departures else place.pool
         if wanted and pool and guest.vmid not in pool.set_aside and pool.datasets.keys().isdisjoint(wanted):
             if place.allowed:
                 rejected.append(_without_replica(place.name))

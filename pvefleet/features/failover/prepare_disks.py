@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from dataclasses import replace
 
@@ -41,9 +40,10 @@ def starting_from(guest: Relocated, copy: Copy, *, stamp: int, groups: Mapping[s
     """
     if groups and not copy.is_on_zfs:
         volumes = []
-        for storage, _, name in (volume.partition(":") for volume in copy.volumes):
+        for disk, source in zip(copy.attached_as, copy.volumes, strict=True):
+            storage, _, name = disk.partition(":")
             group = f"/dev/{groups[storage]}"
-            volumes.append((storage, f"{group}/{re.sub('^salvage-[0-9]+-', '', name)}", f"{group}/{name}"))
+            volumes.append((storage, f"{group}/{name}", f"{group}/{source.partition(':')[2]}"))
         # The snapshot is a salvaged copy, whose name has the time of its data. That very name may be taken.
         return replace(guest, snapshot=f"salvage-{(copy.time or 0) + 1}", kept_volumes=tuple(volumes))
     if copy.has_own_writes:
@@ -72,6 +72,7 @@ def prepare_command(guest: Relocated, key: str) -> Command:
         shown.append(f"rename any volume that has taken a disk's name to {aside}-NAME")
     for disk, source in guest.kept_disks.items():
         parent, _, name = disk.rpartition("/")
+        source = guest.set_aside.get(source, source)
         arguments += (disk, source, f"{parent}/{aside}-{name}")
         if source != disk:
             shown.append(f"{'lvrename' if guest.kept_volumes else 'zfs rename'} {source} {disk}")

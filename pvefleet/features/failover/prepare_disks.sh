@@ -22,17 +22,22 @@ save() {
   *) exists "$1@$snapshot" || zfs snapshot "$1@$snapshot" ;;
   esac
 }
-while [ $# -gt 0 ]; do
-  if [ "$action" = rollback ]; then
-    zfs rollback -r "$1@$snapshot" || exit
-    shift
-    continue
-  fi
-  if [ "$2" != "$1" ] && exists "$2"; then
-    ! exists "$1" || rename "$1" "$3" || exit
-    rename "$2" "$1" || exit
-  fi
-  save "$1" || exit
+# If one disk fails, the others get their salvaged names back, because a copy is complete only under one kind of name.
+keep() {
+  [ $# -ge 3 ] || return 0
+  local disk="$1" source="$2" aside="$3"
   shift 3
-done
+  if [ "$source" != "$disk" ] && exists "$source"; then
+    ! exists "$disk" || rename "$disk" "$aside" || return
+    rename "$source" "$disk" || return
+  fi
+  save "$disk" && keep "$@" && return
+  [ "$source" = "$disk" ] || rename "$disk" "$source"
+  return 1
+}
+if [ "$action" = keep ]; then
+  keep "$@" || exit
+else
+  for disk; do zfs rollback -r "$disk@$snapshot" || exit; done
+fi
 note_success "$record"

@@ -42,6 +42,7 @@ from pvefleet.features.failover.import_steps import end_imports_step, verify_rep
 from pvefleet.features.failover.intended import guests_to_owe
 from pvefleet.features.failover.migration_targets import waiting_target_findings
 from pvefleet.features.failover.refusal import refusal_advice
+from pvefleet.features.failover.salvage_steps import set_aside_steps
 from pvefleet.features.failover.start_steps import health_step, start_steps
 from pvefleet.features.failover.starts import start_notes
 from pvefleet.features.failover.takeover_steps import (
@@ -297,6 +298,7 @@ class Failover(Procedure[Premise]):
             yield release_from_ha_step(premise.released, handover, premise.given_up)
         to_prepare: dict[tuple[str, bool], list[Relocated]] = {}
         for guest in (guest for guest in going if guest.prepared_disks):
+            yield from set_aside_steps(guest)
             to_prepare.setdefault((guest.target, bool(guest.kept_disks)), []).append(guest)
         for (target, _), guests in to_prepare.items():
             yield prepare_disks_step(target, guests, handover)

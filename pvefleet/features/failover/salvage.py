@@ -17,22 +17,13 @@ from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, s
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.rescue import salvage_command
-from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.core.task_call import TaskCall
-from pvefleet.engine.commands import REFUSED, Command
-from pvefleet.engine.consequences import Consequences
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
-from pvefleet.engine.steps import ActionStep, Revert, VerificationStep
+from pvefleet.engine.steps import VerificationStep
 from pvefleet.engine.targets import Target
-from pvefleet.features.failover.prepare_disks import VOLUME_NAMES
-from pvefleet.features.failover.salvage_checks import (
-    on_zfs,
-    original_names_are_free,
-    volumes_are_renamed,
-    volumes_are_restored,
-)
+from pvefleet.features.failover.salvage_steps import TIMEOUT, on_zfs, rename_step
 from pvefleet.features.failover.salvage_volumes import (
     SalvagedVolume,
     blocked_guests,
@@ -47,7 +38,7 @@ from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.replicas.jobs import require_quorate_view
 from pvefleet.features.guests.selector import ALL_GUESTS, parse, select
 from pvefleet.features.guests.steps import gates
-from pvefleet.features.guests.steps.pending_imports import blocking_import_findings, no_import_pending, with_import_gate
+from pvefleet.features.guests.steps.pending_imports import blocking_import_findings
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.redundancy import last_copy_lines
 from pvefleet.model.guests.owed import left_volumes, recorded_entry, recorded_starts
@@ -58,11 +49,6 @@ from pvefleet.model.replicas.target_only import (
 )
 from pvefleet.model.replicas.unsalvaged import job_to
 from pvefleet.model.verdict import is_blocked
-
-_SECONDS = 30.0
-_TIMEOUT = 20.0
-
-_RENAME = shell_script(__package__, "rename_volumes.sh", VOLUME_NAMES, REFUSED=REFUSED)
 
 
 def _unread(cluster: Cluster) -> str:
@@ -265,59 +251,13 @@ class Salvage(Procedure[Premise]):
             forget = (forget_volumes_step(self.node, premise.pve_name, vmid),) if vmid in premise.recorded else ()
             own = replace(failure, moves=(moves[vmid],)) if failure and vmid in moves else None
             record = (record_failure_step(self.node, own, id=f"record/{vmid}"),) if own else ()
-            yield Lane((self._rename_step(vmid, tuple(volumes)), *record, *forget))
+            yield Lane((rename_step(self.node, vmid, tuple(volumes)), *record, *forget))
         for vmid, reason in premise.blocked:
             step = VerificationStep(
                 id=f"skip/{vmid}",
                 title=f"report that guest {vmid} cannot be salvaged",
                 targets=(Target(vmid),),
                 done=(partial(is_blocked, reason=reason),),
-                timeout=_TIMEOUT,
+                timeout=TIMEOUT,
             )
             yield Lane((step,))
-
-    def _rename_step(self, vmid: int, volumes: tuple[SalvagedVolume, ...]) -> ActionStep:
-        threat = " to protect them from replication" if on_zfs(volumes) else ""
-        back = ActionStep(
-            id=f"back/{vmid}",
-            title=f"restore the names of the old disks of guest {vmid} on {self.node}",
-            gate=(partial(original_names_are_free, node=self.node, volumes=volumes),),
-            act=(self._rename(vmid, volumes, back=True),),
-            targets=(Target(vmid),),
-            consequences=Consequences(exposes=((vmid, self.node),)),
-            done=(partial(volumes_are_restored, node=self.node, volumes=volumes),),
-            timeout=_TIMEOUT,
-        )
-        return ActionStep(
-            id=f"aside/{vmid}",
-            title=f"rename the old disks of guest {vmid} on {self.node}{threat}",
-            gate=(
-                partial(gates.is_quorate_and_owners_agree, node=self.node),
-                partial(gates.no_longer_owns, node=self.node, vmids=(vmid,)),
-                partial(gates.does_not_run, node=self.node, vmid=vmid),
-                partial(no_import_pending, places=((self.node, vmid),)),
-            ),
-            act=(self._rename(vmid, volumes, back=False),),
-            targets=(Target(vmid),),
-            done=(partial(volumes_are_renamed, node=self.node, volumes=volumes),),
-            timeout=_TIMEOUT,
-            revert=Revert.on_undo(with_import_gate(back, (self.node, vmid))),
-        )
-
-    def _rename(self, vmid: int, volumes: Sequence[SalvagedVolume], *, back: bool) -> Command:
-        arguments: list[str] = []
-        shown = []
-        for volume in volumes:
-            old, new = (volume.aside, volume.dataset) if back else (volume.dataset, volume.aside)
-            reservation = str(volume.reservation) if back else "none"
-            arguments += (old, new, reservation if volume.reservation else "-")
-            shown.append(f"{'lvrename' if volume.lvm_storage else 'zfs rename'} {old} {new}")
-            if volume.reservation:
-                shown.append(f"zfs set refreservation={reservation} {new}")
-        return Command(
-            self.node,
-            ("/bin/sh", "-c", _RENAME, "pvefleet-rename", str(vmid), *arguments),
-            _SECONDS * len(volumes),
-            note="; ".join(shown),
-            may_refuse=True,
-        )

@@ -161,7 +161,7 @@ def needs_from_config(vmid: int, kind: str, conf: GuestConf, storages: Mapping[s
                 elif _is_written(key, value):
                     shared.append(key)
             elif volume.replicable and not (volume.excluded and is_excluded(vmid, conf, volume, storages)):
-                disks.append(LocalDisk(key, dataset_of(volume.name, storages), volume.size))
+                disks.append(LocalDisk(key, dataset_of(volume.name, storages), volume.size, volume.name))
             else:
                 bound.append(_why_node_bound(volume))
         elif role == "card":

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
@@ -14,13 +15,15 @@ from pvefleet.features.guests.backup.etc_pve_on_node import (
     locked,
     read_identity,
     read_record,
+    split_snapshots,
     write_record,
 )
 from pvefleet.model.guests.identity import is_another_guest
 
 RECORD = "pvefleet-owed-starts.json"
 LOCKS = ("file-pvefleet-owed-starts_json",)
-_WAY_BACK = ("home", "target", "left_at", "volumes", "volumes_elsewhere", "is_failback_off")
+_WAY_BACK = ("home", "target", "left_at", "volumes", "volumes_elsewhere", "disks", "is_failback_off")
+_DISK = re.compile(r"^(?!unused)([a-z]+[0-9]*):[ \t]*(?:\w+=)?([\w.-]+:[^,\s]+-disk-[^,\s]+)", re.MULTILINE)
 
 
 def owe(files: Files, reasons: Mapping[str, Iterable[int]], *, by: str, event: str, now: int) -> None:
@@ -49,6 +52,9 @@ def record_failure(files: Files, failure: Record, *, now: int) -> None:
         is_same_failure = (before.get("failed_node"), before.get("failed_at")) == (node, failure["at"])
         if is_same_failure and (move is None or before["event"] == failure["event"]):
             continue
+        disks = {name: left for name, left in before.get("disks", {}).items() if name != node or is_same_failure}
+        if move and _owner(configs, vmid) == node:
+            disks[node] = dict(_DISK.findall(split_snapshots(files.read(configs[vmid]))[0]))
         is_started, is_discarded = bool(move and move["is_started"]), is_same_failure and not before["start"]
         record["guests"][str(vmid)] = {
             "by": failure["by"],
@@ -62,6 +68,7 @@ def record_failure(files: Files, failure: Record, *, now: int) -> None:
             "failed_node": node,
             "failed_at": failure["at"],
             "is_failback_off": before.get("is_failback_off", False),
+            "disks": disks,
             **_way_back(before, node, failure["at"], move),
         }
     write_record(files, RECORD, record)

@@ -8,7 +8,7 @@ from functools import partial
 from pvefleet.engine.commands import Command
 from pvefleet.engine.steps import ActionStep
 from pvefleet.engine.targets import Target
-from pvefleet.features.failover import salvage_checks
+from pvefleet.features.failover import salvage_steps
 from pvefleet.features.guests.placement.volume_fit import image_removal_argv, is_image_volume_id, volumes_are_absent
 from pvefleet.features.guests.steps import gates, guest_marks, guest_state
 from pvefleet.features.guests.steps.pending_imports import no_stale_import
@@ -65,7 +65,7 @@ def clear_step(guest: Migration) -> ActionStep:
     datasets = tuple(image for image in guest.in_the_way if image not in volumes)
     done: list[Check] = []
     if datasets:
-        done.append(partial(salvage_checks.datasets_are_absent, node=guest.target, datasets=datasets))
+        done.append(partial(salvage_steps.datasets_are_absent, node=guest.target, datasets=datasets))
     if volumes:
         done.append(partial(volumes_are_absent, node=guest.target, volumes=volumes))
     return ActionStep(

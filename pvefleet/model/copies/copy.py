@@ -39,6 +39,7 @@ class Copy:
         unverified_datasets: the file systems of a replica that may have been modified, or only read or mounted.
         newer_snapshots: the snapshots after *snapshot* that an operator or another tool has taken.
         of_earlier_guest: the *problem* is that the copy belongs to an earlier guest with the same VMID.
+        attached_as: for a copy on LVM-thin, the ID that the guest's configuration has for each of the *volumes*.
     """
 
     problem: str = ""
@@ -56,6 +57,7 @@ class Copy:
     unverified_datasets: tuple[str, ...] = ()
     newer_snapshots: tuple[str, ...] = ()
     of_earlier_guest: bool = False
+    attached_as: tuple[str, ...] = ()
 
     @property
     def has_own_writes(self) -> bool:
@@ -86,6 +88,7 @@ _NOUNS = {
     CopyKind.BACKUP: "backup",
 }
 
+NOT_MATCHED = "the old disks cannot be matched with the guest's present disks, or are on another storage"
 NO_REPLICA = Copy("no replica of the guest's disks")
 
 

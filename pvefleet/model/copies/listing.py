@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from pvefleet.core.storage.types import Backend, backend_of
@@ -14,7 +14,7 @@ from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.copies.copy import Copy, CopyKind
+from pvefleet.model.copies.copy import NOT_MATCHED, Copy, CopyKind
 from pvefleet.model.copies.old_volumes import old_volumes, volume_name
 from pvefleet.model.copies.zfs import MAX_COUNTER, LocalDisk, copies_in_pool
 from pvefleet.model.guests import owed
@@ -34,8 +34,8 @@ class _Disks:
     vmid: int
     created: int
     disks: tuple[LocalDisk, ...]
-    others: tuple[tuple[str, str], ...]
-    """The option and the volume ID of each local disk that is not on ZFS."""
+    others: Mapping[str, str]
+    """The volume ID of each local disk that is not on ZFS, by option."""
 
 
 def guest_copies(cluster: Cluster, vmid: int, backups: Iterable[RestorePoint] = ()) -> tuple[Copy, ...]:
@@ -45,11 +45,12 @@ def guest_copies(cluster: Cluster, vmid: int, backups: Iterable[RestorePoint] = 
     if conf is None or storages is None:
         return tuple(found)
     volumes = [volume for volume in local_disks(conf, storages) if not volume.key.startswith("unused")]
+    on_zfs = (volume for volume in volumes if volume.replicable)
     guest = _Disks(
         vmid,
         creation_time(conf),
-        tuple(LocalDisk(volume.key, dataset_of(volume.name, storages)) for volume in volumes if volume.replicable),
-        tuple((volume.key, volume.name) for volume in volumes if not volume.replicable),
+        tuple(LocalDisk(volume.key, dataset_of(volume.name, storages), volume=volume.name) for volume in on_zfs),
+        {volume.key: volume.name for volume in volumes if not volume.replicable},
     )
     for node in cluster.inside_nodes:
         found += _on_node(cluster, guest, node.name) if node.responded else ()
@@ -88,14 +89,14 @@ def _on_node(cluster: Cluster, guest: _Disks, node: str) -> Iterator[Copy]:
         if copy.kind is CopyKind.REPLICA:
             data = target_only_data(cluster, job.id if job else f"{guest.vmid}-0", source=owner, target=node)
             copy = replace(copy, is_unique=Maybe.UNKNOWN if data is None else Maybe(bool(data)))
-        if others := tuple(key for key, _ in guest.others):
+        if others := tuple(guest.others):
             copy = replace(copy, missing=(*copy.missing, *others), problem=f"disk {', '.join(others)} is not on ZFS")
         yield copy
 
 
 def _beside_zfs(cluster: Cluster, guest: _Disks, node: str, departure: owed.Departure | None) -> Iterator[Copy]:
     """Yield the recorded old volumes on other storage than ZFS, and then the salvaged logical volumes, newest first."""
-    old, volumes = old_volumes(cluster, guest.vmid, node), [volume for _, volume in guest.others]
+    old, volumes = old_volumes(cluster, guest.vmid, node), list(guest.others.values())
     zfs_names = {disk.dataset.rpartition("/")[2] for disk in guest.disks}
     salvaged: dict[int, list[str]] = {}
     for storage in dict.fromkeys(volume.partition(":")[0] for volume in volumes):
@@ -111,18 +112,20 @@ def _beside_zfs(cluster: Cluster, guest: _Disks, node: str, departure: owed.Depa
     for kind, time, present in sets:
         is_recorded = time >= failed_at > 0
         names = {_SALVAGE_PREFIX.sub(":", volume): volume for volume in present}
-        missing = (*(key for key, volume in guest.others if volume not in names), *(disk.key for disk in guest.disks))
-        copy = Copy(
-            "", time if time > MAX_COUNTER else None, kind, node, tuple(present), missing, Maybe.YES, is_recorded
-        )
-        if not (departure and is_recorded):
+        # A later set comes from a failover, which has given the disks their present names.
+        wanted = departure.old_volumes(guest.others) if departure and time == failed_at else volumes
+        absent = (key for key, volume in zip(guest.others, wanted or volumes, strict=True) if volume not in names)
+        missing = (*absent, *(disk.key for disk in guest.disks))
+        copy = Copy(kind=kind, node=node, volumes=tuple(present), missing=missing, is_unique=Maybe.YES)
+        copy = replace(copy, time=time if time > MAX_COUNTER else None, is_recorded=is_recorded)
+        if not is_recorded:
             yield replace(copy, problem="no record shows which disks of the guest these are")
-        elif missing or [volume for volume in departure.volumes if volume in volumes] != volumes:
-            yield replace(copy, problem="the disks have other names than the guest's present disks")
+        elif missing or wanted is None:
+            yield replace(copy, problem=NOT_MATCHED)
         elif not all(_is_thin(cluster, volume) for volume in volumes):
             yield replace(copy, problem="only disks on ZFS or LVM-thin can be saved in a snapshot")
         else:
-            yield replace(copy, volumes=tuple(names[volume] for volume in volumes))
+            yield replace(copy, volumes=tuple(names[volume] for volume in wanted), attached_as=tuple(volumes))
 
 
 def _is_thin(cluster: Cluster, volume: str) -> bool:

@@ -12,12 +12,13 @@ It may therefore belong to an earlier guest with the same VMID.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Protocol
 
 from pvefleet.core.formatting import span
-from pvefleet.model.copies.copy import NO_REPLICA, Copy, CopyKind, best_copy
+from pvefleet.core.storage.naming import base_name
+from pvefleet.model.copies.copy import NO_REPLICA, NOT_MATCHED, Copy, CopyKind, best_copy
 from pvefleet.model.maybe import Maybe
 from pvefleet.model.replicas.target_only import Pool
 from pvefleet.model.replicas.volumes import latest_common_snapshot, replication_time_of
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from pvefleet.model.guests.owed import Departure
 
 _SET_ASIDE = re.compile(r"(?P<parent>.*)/(?P<prefix>salvage-(?P<time>[0-9]+)|old-[0-9.]+)-(?P<name>[^/]+)")
+_SAVED = re.compile(r"salvage-([0-9]+)")
 MAX_COUNTER = 1000
 """The number in a salvaged name is the time of the data. If that was unknown, the number counts from 0."""
 
@@ -37,6 +39,7 @@ class LocalDisk:
     key: str
     dataset: str
     size: str = ""
+    volume: str = ""
 
 
 class GuestDisks(Protocol):
@@ -78,16 +81,27 @@ def copies_in_pool(
     if unavailable := pool.unavailable(disk.dataset for disk in guest.disks):
         yield Copy(unavailable.explanation, node=pool.node)
         return
-    present = {disk.dataset: disk.dataset for disk in guest.disks if disk.dataset in pool.datasets}
-    found = list(_set_aside(guest, pool))
+    datasets = [disk.dataset for disk in guest.disks]
+    old = _old_datasets(guest, departure)
+    found = list(_set_aside(guest.vmid, {*datasets, *(old or ())}, pool))
     # After the salvage, a dataset with the old name is a new transfer, which may be incomplete.
     is_salvaged = departure is not None and any((copy.time or 0) >= departure.at > 0 for copy, _ in found)
-    if present:
-        found.insert(0, (_in_place(list(present), pool, may_have_run, None if is_salvaged else departure), present))
+    left = None if is_salvaged else departure
+    if left and old != datasets and _were_saved(datasets, pool, since=left.at):
+        # An unfinished failover has renamed the disks. The later time keeps that fact, also in a salvaged name.
+        left = replace(left, at=left.at + 1)
+    for names in (old, datasets) if old and old != datasets else (datasets,):
+        if present := {name: name for name in names if name in pool.datasets}:
+            copy = _in_place(list(present), pool, may_have_run, left)
+            if names is datasets or _has_old_names(copy, departure):
+                found.insert(0, (copy, present))
+                break
     for copy, volumes in found:
-        missing = tuple(disk.key for disk in guest.disks if disk.dataset not in volumes)
-        names = tuple(volumes[disk.dataset] for disk in guest.disks if disk.dataset in volumes)
-        copy = replace(copy, node=pool.node, volumes=names, missing=missing, is_recorded=departure is not None)
+        has_old_names = _has_old_names(copy, departure)
+        names = old if old and has_old_names else datasets
+        missing = tuple(disk.key for disk, name in zip(guest.disks, names, strict=True) if name not in volumes)
+        held = tuple(volumes[name] for name in names if name in volumes)
+        copy = replace(copy, node=pool.node, volumes=held, missing=missing, is_recorded=departure is not None)
         if missing:
             yield replace(copy, problem=f"{replace(copy, node='').noun} is missing disk {', '.join(missing)}")
         elif copy.time is not None and is_of_earlier_guest(guest, copy.time, now=now):
@@ -96,8 +110,8 @@ def copies_in_pool(
                 f"{span(guest.created - copy.time)} before this guest was created"
             )
             yield replace(copy, problem=problem, of_earlier_guest=True)
-        elif copy.has_own_writes and departure and _were_renumbered(guest, departure):
-            yield replace(copy, problem="a restore has given the guest's disks other numbers than the old disks have")
+        elif has_old_names and old is None:
+            yield replace(copy, problem=NOT_MATCHED)
         else:
             yield copy
 
@@ -107,11 +121,24 @@ def is_of_earlier_guest(guest: GuestDisks, time: int, *, now: float) -> bool:
     return time < guest.created <= now
 
 
-def _were_renumbered(guest: GuestDisks, departure: Departure) -> bool:
-    """Compare the order of the names. Both lists follow the order of the options."""
-    names = [disk.dataset.rpartition("/")[2] for disk in guest.disks]
-    recorded = [name for volume in departure.volumes if (name := volume.partition(":")[2]) in names]
-    return bool(departure.volumes) and recorded != names
+def _old_datasets(guest: GuestDisks, departure: Departure | None) -> list[str] | None:
+    """Return the dataset that each of the guest's disks had at the departure, if that is known."""
+    volumes = departure and departure.old_volumes({disk.key: disk.volume for disk in guest.disks})
+    if not volumes:
+        return None
+    pairs = zip(guest.disks, volumes, strict=True)
+    return [f"{disk.dataset.rpartition('/')[0]}/{base_name(volume.partition(':')[2])}" for disk, volume in pairs]
+
+
+def _has_old_names(copy: Copy, departure: Departure | None) -> bool:
+    """Check that the guest has left the copy behind at its departure, or earlier."""
+    return departure is not None and copy.has_own_writes and (not departure.at or (copy.time or 0) <= departure.at)
+
+
+def _were_saved(datasets: Sequence[str], pool: Pool, *, since: int) -> bool:
+    """Check for the snapshot that a failover takes of old disks, once they have the names of the present disks."""
+    saved = (_SAVED.fullmatch(snapshot.name) for name in datasets for snapshot in pool.snapshots.get(name, ()))
+    return any(match and int(match[1]) >= since > 0 for match in saved)
 
 
 def _in_place(datasets: Sequence[str], pool: Pool, may_have_run: bool, departure: Departure | None) -> Copy:
@@ -153,18 +180,18 @@ def _in_place(datasets: Sequence[str], pool: Pool, may_have_run: bool, departure
     )
 
 
-def _set_aside(guest: GuestDisks, pool: Pool) -> Iterator[tuple[Copy, Mapping[str, str]]]:
-    """Yield each set of renamed disks, with their present names by their original names.
+def _set_aside(vmid: int, datasets: Set[str], pool: Pool) -> Iterator[tuple[Copy, Mapping[str, str]]]:
+    """Yield each set that has one of the *datasets* under a new name, with their present names by their original names.
 
     The disks of one salvage have the time of their data in their names. Disks of different times are different sets.
     """
     sets: dict[tuple[str, int], dict[str, str]] = {}
-    for dataset in pool.set_aside.get(guest.vmid, ()):
+    for dataset in pool.set_aside.get(vmid, ()):
         if match := _SET_ASIDE.fullmatch(dataset):
             volumes = sets.setdefault((match["prefix"], int(match["time"] or 0)), {})
             volumes[f"{match['parent']}/{match['name']}"] = dataset
     for (prefix, number), volumes in sorted(sets.items(), reverse=True):
-        if any(disk.dataset in volumes for disk in guest.disks):
+        if not datasets.isdisjoint(volumes):
             is_salvage = prefix.startswith("salvage")
             time = number if number > MAX_COUNTER else 0
             problem = "" if time else f"the age of the renamed disks {prefix}-* is unknown"

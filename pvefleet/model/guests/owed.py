@@ -114,10 +114,25 @@ class Departure:
     Attributes:
         at: the time of the failure; 0 if it is unknown.
         volumes: the IDs of the guest's local volumes there, unless a replication job keeps track of them.
+        disks: the volume ID of each disk option at that time. A restore numbers the disks anew.
     """
 
     at: int
     volumes: tuple[str, ...]
+    disks: Mapping[str, str]
+
+    def old_volumes(self, volumes: Mapping[str, str]) -> list[str] | None:
+        """Return the IDs that the guest's present *volumes*, which are given by option, had on the node.
+
+        Return None if that is unknown, or if a disk was on another storage, from which a rename cannot move it.
+        """
+        old = [self.disks.get(key, volume) for key, volume in volumes.items()]
+        if not self.disks:
+            # The records of releases up to 0.6.0 show only the order of the disks.
+            return old if not self.volumes or [volume for volume in self.volumes if volume in old] == old else None
+        pairs = zip(old, volumes.values(), strict=True)
+        has_moved = any(before.partition(":")[0] != now.partition(":")[0] for before, now in pairs)
+        return None if has_moved or len(set(old)) < len(old) else old
 
 
 @cached_per_facts
@@ -129,7 +144,7 @@ def departures(cluster: Cluster) -> Mapping[tuple[int, str], Departure]:
         for node, time in (legacy | dict(entry.left_at)).items():
             name = cluster.names.inventory_names.get(node)
             if name and name != with_advice_facts(cluster).reported_owner(entry.vmid) and not _is_gone(cluster, entry):
-                found[entry.vmid, name] = Departure(time, entry.volumes_on(node))
+                found[entry.vmid, name] = Departure(time, entry.volumes_on(node), entry.disks.get(node, {}))
     return found
 
 
