@@ -24,9 +24,10 @@ from pvefleet.engine.journal import last_epoch, run_state, step_history
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
 from pvefleet.engine.lanes import steps_of
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.reports.runs import RunNoteReport, RunReport, RunState
+from pvefleet.engine.reports.runs import Ending, RunNoteReport, RunReport, RunState
 from pvefleet.engine.reverts import abort_lanes
 from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.run_last_line import with_endings
 from pvefleet.engine.run_report import first_titles
 from pvefleet.engine.split_brain import find_split_brain
 from pvefleet.facts.observation import Unread
@@ -43,7 +44,6 @@ def with_rescue_next(
 ) -> _Report:
     """Return the result of closing a run with the next command of the rescue of its *nodes*, if there is one.
 
-    The rescue comes before the run's own advice, which would be refused for guests that have unreplicated data.
     *off* has the values of ``--off``, which a failover from the nodes that are *down* needs too.
     """
     if report.exit_code:
@@ -54,10 +54,9 @@ def with_rescue_next(
     if command.task == "guest.failover":
         statements = (value.partition("=") for value in off)
         command = command.stating_off((node, how) for node, _, how in statements if node in down)
-    advice = (*(step for step in report.advice if not step.is_suggestion), suggest(command))
     if isinstance(report, RunReport):
-        return replace(report, advice=advice, next_command=command)
-    return replace(report, advice=advice)
+        return with_endings(report, {Ending.RESCUE: (suggest(command),)})
+    return replace(report, advice=(*(step for step in report.advice if not step.is_suggestion), suggest(command)))
 
 
 def release_lease(
@@ -111,7 +110,8 @@ def _unfinished_work(context: RunContext, run: KnownRun) -> Fix:
     except Unread:
         return ()
     last = next((step for step in report.advice if step.command and step.command == report.next_command), None)
-    return report.ending_with(last).advice if last else ()
+    others = (step for step in report.advice if not step.is_suggestion and step.command != report.next_command)
+    return (*others, last) if last else ()
 
 
 def later_change(run: KnownRun, known: KnownRuns) -> KnownRun | None:

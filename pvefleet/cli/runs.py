@@ -47,9 +47,19 @@ from pvefleet.engine.journal_copies import KnownRun, KnownRuns
 from pvefleet.engine.lanes import actions_of
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.run_list import RunListReport, RunRow
-from pvefleet.engine.reports.runs import PASSED, PlanReport, RunNoteReport, RunReport, RunState, ShownRun, TakenRisk
-from pvefleet.engine.run_advice import leading_to_rescue
+from pvefleet.engine.reports.runs import (
+    PASSED,
+    Ending,
+    PlanReport,
+    RunNoteReport,
+    RunReport,
+    RunState,
+    ShownRun,
+    TakenRisk,
+)
+from pvefleet.engine.run_advice import loss_ending
 from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.run_last_line import with_endings
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.runs.held_run import rescuing_run
 
@@ -114,8 +124,7 @@ def run_details(context: RunContext, known_run: KnownRun, *, unreachable: Sequen
         if report.state in (RunState.STUCK, RunState.STOPPED) and not known_run.fired_timers:
             report = with_way_on(report, known_run, procedure, context, unreachable)
     if rescuer := rescuing_run(next((entry.why for entry in reversed(known_run.entries) if not entry.step), "")):
-        advice = tuple(step for step in report.advice if not step.is_suggestion)
-        report = replace(report, advice=advice, next_command=TaskCall("run.clean --run", report.id))
+        report = with_endings(report, {Ending.RESCUED: (suggest(TaskCall("run.clean --run", report.id)),)})
         notes.append(f"the guests of this run were rescued by run {rescuer}")
     if report.state is RunState.RUNNING:
         report, note = _annotate_unfinished(report, journal_copies.is_active_locally(context.runs_dir, report.id))
@@ -135,8 +144,8 @@ def _annotate_unfinished(report: RunReport, alive: bool | None) -> tuple[RunRepo
     if not alive:
         return report, "the pvefleet process of this run has exited"
     pause = pvefleet_step("pause the run before its next step", TaskCall("run.pause", report.id))
-    show = TaskCall("run.show", report.id)
-    return replace(report, advice=(pause, suggest(show)), next_command=show), "the run is still in progress"
+    ending = (pause, suggest(TaskCall("run.show", report.id)))
+    return with_endings(replace(report, advice=()), {Ending.ACTIVE: ending}), "the run is still in progress"
 
 
 def _note_report(fleet: Fleet, known: KnownRuns, message: str) -> RunNoteReport:
@@ -297,7 +306,7 @@ def _continue_run(
             report = (runs.undo if goal is RunState.UNDONE else runs.clean)(*takeover, review)
         missing = [name for name in unreachable if name not in hosts.switched_off and name in context.nodes]
         if missing and goal is RunState.CLEANED:
-            report = leading_to_rescue(report, missing)
+            report = with_endings(report, {Ending.LOST_NODE: loss_ending(missing)})
         if goal is RunState.CLEANED or stopped_runs.has_held_up_rescue(selected.entries):
             report = with_rescue_next(report, context, selected.header.nodes, down, off)
         if selected.fired_timers:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import runs
@@ -14,8 +14,9 @@ from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.lost_nodes import NodeWatch
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.reports.runs import RunReport, RunState
+from pvefleet.engine.reports.runs import Ending, RunReport, RunState
 from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.run_last_line import with_endings
 from pvefleet.facts.base import QUORUM
 from pvefleet.model.runs.open_run import down_nodes
 
@@ -32,15 +33,16 @@ def with_way_on(
     """
     if lost := _lost_nodes(run, procedure, context, unreachable):
         text = f"the run cannot finish without {listed(lost)}, and blocks other changes; abort it"
-        return report.ending_with(pvefleet_step(text, TaskCall("run.clean --run", report.id)))
+        return with_endings(report, {Ending.LOST_NODE: (pvefleet_step(text, TaskCall("run.clean --run", report.id)),)})
     repeated = [failure for failure in report.failures if failure.repeated]
     if not all(failure.unreachable and set(failure.unreachable).isdisjoint(unreachable) for failure in repeated):
         return report
     if report.state is RunState.STOPPED and report.next_command != TaskCall("cluster.status"):
         return report
     goal = next((entry.goal for entry in reversed(run.entries) if entry.goal), RunState.DONE)
-    advice = tuple(step for step in report.advice if not (step.is_suggestion or step.task == "cluster.status"))
-    return replace(report, advice=advice, next_command=TaskCall(_TASKS[goal], report.id))
+    advice = tuple(step for step in report.advice if step.task != "cluster.status")
+    attempt = suggest(TaskCall(_TASKS[goal], report.id))
+    return with_endings(replace(report, advice=advice), {Ending.NEW_ATTEMPT: (attempt,)})
 
 
 def _lost_nodes(run: KnownRun, procedure: Procedure[Any], context: RunContext, unreachable: Sequence[str]) -> list[str]:

@@ -10,7 +10,8 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.codec import decode
 from pvefleet.engine.demands import poll_for
 from pvefleet.engine.journal import AWAITED, Entry, last_epoch
-from pvefleet.engine.reports.runs import CLOSED, RunReport, RunState
+from pvefleet.engine.reports.runs import CLOSED, Ending, RunReport, RunState
+from pvefleet.engine.run_last_line import with_endings
 from pvefleet.engine.state_machine import Stopped
 from pvefleet.facts.section import Reads
 from pvefleet.model.cluster import Cluster
@@ -50,4 +51,4 @@ def with_blocker_advice(report: RunReport, stops: Iterable[Stopped], observe: Ca
             text = f"the plan no longer matches the cluster; abort the run, and then repeat {report.procedure}"
             fix = (*fix, pvefleet_step(text, abort))
     later = () if fix[-1].command == resume else (pvefleet_step("resume the run", resume, condition=_CLEARED),)
-    return report.ending_with(*later, *fix)
+    return with_endings(report, {Ending.BLOCKER: (*later, *fix)})

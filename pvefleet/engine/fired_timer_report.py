@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from pvefleet.core.advice import run_next
 from pvefleet.engine.lanes import Lane, actions_of
-from pvefleet.engine.reports.runs import CLOSED, RunReport
+from pvefleet.engine.reports.runs import CLOSED, Ending, RunReport
+from pvefleet.engine.run_last_line import with_endings
 from pvefleet.facts.runs.held_run import FiredTimer
 from pvefleet.model.runs.fired_timers import closing_fix, describe_fired_timers, has_replaced_step
 
@@ -32,4 +34,5 @@ def with_fired_timers(report: RunReport, lanes: Sequence[Lane], timers: Mapping[
         return replace(report, notes=notes, left=left)
     fix = closing_fix(report.id, timers)
     other = (step for step in report.advice if step.task not in _CLOSING_TASKS)
-    return replace(report, notes=notes, left=left, advice=(*other, *fix), next_command=fix[0].command)
+    report = replace(report, notes=notes, left=left, advice=(*other, *fix))
+    return with_endings(report, {Ending.FIRED_TIMER: run_next(fix[0].command)})

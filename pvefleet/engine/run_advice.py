@@ -1,4 +1,4 @@
-"""Combine the advice of a procedure and of its steps with the engine's own, and choose the next command."""
+"""Combine the advice of a procedure and of its steps with the engine's own, and offer candidates for the last line."""
 
 from __future__ import annotations
 
@@ -7,16 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from pvefleet.core.advice import (
-    Fix,
-    NextStep,
-    NextStepKind,
-    pvefleet_step,
-    remark,
-    run_next,
-    suggest,
-    task_of,
-)
+from pvefleet.core.advice import Fix, NextStep, NextStepKind, pvefleet_step, remark, run_next, suggest
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import quorum_gains, unreplicated_data
@@ -25,8 +16,7 @@ from pvefleet.engine.journal import Entry, last_epoch
 from pvefleet.engine.lanes import Lane, actions_of, steps_and_undo_steps
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.reports.runs import CLOSED, RunReport, RunState, TakenRisk
-from pvefleet.engine.reports.step_failure import StepFailure
+from pvefleet.engine.reports.runs import Ending, RunState, TakenRisk
 from pvefleet.engine.state_machine import History, Phase
 from pvefleet.engine.steps import ActionStep, Step, actions_in
 from pvefleet.engine.unreplicated_data import DataGuard
@@ -36,9 +26,7 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import first_unmet
 
 MAX_DIAGNOSED = 5
-_FAILED_AGAIN = remark("this has failed more than once, so another attempt alone is unlikely to help")
 _STATUS = TaskCall("cluster.status")
-_AFTER_FIX = "After you have fixed the cause"
 
 
 def diagnose(lanes: Sequence[Lane], outcome: Outcome[Any]) -> Fix:
@@ -118,8 +106,8 @@ def run_advice(
     from_steps: Fix,
     closing: Fix,
     is_repeated: bool,
-) -> tuple[Fix, str]:
-    """Return the advice of a run and its next command. *causes* and *leftovers* come first, *closing* last.
+) -> tuple[Fix, dict[Ending, Fix]]:
+    """Return the advice of a run and its endings. *causes* and *leftovers* come first, *closing* last.
 
     *is_repeated* means that a step has failed more than once.
     """
@@ -136,69 +124,38 @@ def run_advice(
         # A procedure suggests the abort only if neither a resume nor an undo can help.
         steps += () if suggest(outcome.abort_command) in steps else closing
         leftovers = tuple(replace(step, text=f"{step.text} after you abort the run") for step in leftovers)
+    endings: dict[Ending, Fix] = {}
     if leftovers:
-        command = outcome.abort_command if outcome.is_open else leftovers[0].command
-    else:
-        default = outcome.resume_command if can_repeat else _default_command(procedure, outcome)
-        default = ((outcome.is_open or is_repeated) and _native_repair(causes)) or default
-        command = next((step.command for step in steps if step.is_suggestion), default)
-    # The command's own refusal shows the risk, which the steps above say how to accept.
-    command = command.without("--accept") if isinstance(command, TaskCall) else command
-    steps = (*causes, *leftovers, *steps, *run_next(command))
-    explained = [step for step in steps if not step.is_suggestion]
-    commands = {step.command for step in explained}
-    suggested = (step for step in steps if step.is_suggestion and step.command not in commands)
-    return tuple(dict.fromkeys((*explained, *suggested))), command
+        endings[Ending.LEFTOVERS] = run_next(outcome.abort_command if outcome.is_open else leftovers[0].command)
+    if suggestion := next((step for step in steps if step.is_suggestion), None):
+        endings[Ending.SUGGESTION] = (suggestion,)
+    if (outcome.is_open or is_repeated) and (repair := _native_repair(causes)):
+        endings[Ending.NATIVE_REPAIR] = run_next(repair)
+    if can_repeat:
+        endings[Ending.RETRY] = run_next(outcome.resume_command)
+    if outcome.done:
+        endings[Ending.DEFAULT] = run_next(procedure.traits.next_command)
+    elif outcome.failed or outcome.stuck or (outcome.undone and outcome.incomplete):
+        endings[Ending.STATUS] = run_next(procedure.traits.status_command)
+    elif outcome.state is RunState.CLEANED:
+        endings[Ending.DEFAULT] = run_next(_STATUS)
+    elif outcome.is_open:
+        endings[Ending.DEFAULT] = run_next(outcome.resume_command)
+    return (*causes, *leftovers, *steps), endings
 
 
-def without_repetition(report: RunReport, status_command: str) -> RunReport:
-    """Return the report so that it does not end with another attempt at a step that has failed more than once.
-
-    The status of a cluster with an open run leads to that run, and so counts as another attempt.
-    """
-    failure = next((failure for failure in report.failures if failure.repeated), None)
-    if failure is None:
-        return report
-    is_open, last = report.state not in CLOSED, report.next_command
-    is_retry = task_of(last) in ("run.resume", report.procedure.split()[0])
-    if not (is_retry or (is_open and last == status_command)):
-        return report
-    retry = last if is_retry and isinstance(last, TaskCall) else TaskCall("run.resume", report.id)
-    again = pvefleet_step("resume the run" if is_open else "repeat the change", retry, condition=_AFTER_FIX)
-    return replace(report, advice=(_FAILED_AGAIN, *report.advice)).ending_with(again, _closer_look(failure))
-
-
-def leading_to_rescue(report: RunReport, down: Sequence[str]) -> RunReport:
-    """Return the report of a run that has lost the nodes *down*, so that it ends with the status.
+def loss_ending(down: Sequence[str]) -> Fix:
+    """Return the ending of a run that has lost the nodes *down*.
 
     Only the status knows what the guests of those nodes need, and whether the run must be aborted first.
     """
-    return report.ending_with(pvefleet_step(f"Show how to recover from the loss of {listed(down)}", _STATUS))
-
-
-def _closer_look(failure: StepFailure) -> NextStep:
-    if failure.unreachable:
-        return pvefleet_step(f"Check the state of {listed(failure.unreachable)}", _STATUS)
-    if not failure.nodes:
-        return pvefleet_step("Show all recent changes", TaskCall("cluster.changes"))
-    nodes = ",".join(failure.nodes)
-    return pvefleet_step(f"Show all recent changes on {listed(failure.nodes)}", TaskCall("cluster.changes", nodes))
+    return (pvefleet_step(f"Show how to recover from the loss of {listed(down)}", _STATUS),)
 
 
 def _native_repair(causes: Fix) -> str:
     """Return the repair of the first cause if it is a native command, which the lease of an open run does not block."""
     first = next((step for step in causes if step.kind is not NextStepKind.REMARK), None)
     return first.located_command if first and first.node and not first.condition else ""
-
-
-def _default_command(procedure: Procedure[Any], outcome: Outcome[Any]) -> str:
-    if outcome.done:
-        return procedure.traits.next_command
-    if outcome.failed or outcome.stuck or (outcome.undone and outcome.incomplete):
-        return procedure.traits.status_command
-    if outcome.state is RunState.CLEANED:
-        return _STATUS
-    return outcome.resume_command if outcome.is_open else ""
 
 
 def ways_to_close(outcome: Outcome[Any], *, has_temporary_settings: bool, can_undo: bool) -> Iterator[NextStep]:

@@ -20,8 +20,9 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.lost_nodes import NodeWatch
 from pvefleet.engine.object_states import Observation
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.reports.runs import CLOSED, RunEvent, RunReport, RunState
-from pvefleet.engine.run_advice import MAX_DIAGNOSED, find_leftovers, leading_to_rescue, without_repetition
+from pvefleet.engine.reports.runs import CLOSED, Ending, RunEvent, RunReport, RunState
+from pvefleet.engine.run_advice import MAX_DIAGNOSED, find_leftovers, loss_ending
+from pvefleet.engine.run_last_line import with_endings
 from pvefleet.engine.run_report import build_run_report, leaves_nothing, premise_of, unreverted_settings
 from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.state_machine import History, Phase, Stopped
@@ -108,13 +109,13 @@ def execute_run(
             site.examine_failures(scheduler, stops, observe)
         report = build_run_report(header, scheduler.journal, shown, procedure, notes=tuple(all_notes), observe=observe)
         if goal is RunState.DONE:
-            report = without_repetition(with_blocker_advice(report, stops, observe), procedure.traits.status_command)
+            report = with_blocker_advice(report, stops, observe)
     except Unread as error:
         # The journal alone gives the result of the run, and how to resume or abort it.
         all_notes.append(f"this advice may be incomplete: {error.message}")
         report = build_run_report(header, scheduler.journal, shown, procedure, notes=tuple(all_notes))
     if stops and scheduler.node_watch.down_since:
-        report = leading_to_rescue(report, sorted(scheduler.node_watch.down_since))
+        report = with_endings(report, {Ending.LOST_NODE: loss_ending(sorted(scheduler.node_watch.down_since))})
     if leased := [name for name in still_leased if name not in powered_off]:
         report = replace(report, advice=(_lease_not_released(leased, run), *report.advice))
     site.on_event(RunEvent("ended", run, site.time.timestamp(), title=header.procedure, phase=current_state))

@@ -23,8 +23,8 @@ from pvefleet.engine.run_advice import (
     find_leftovers,
     run_advice,
     ways_to_close,
-    without_repetition,
 )
+from pvefleet.engine.run_last_line import with_endings
 from pvefleet.engine.state_machine import History, Phase
 from pvefleet.engine.steps import ActionStep, Step, VerificationStep, actions_in, is_hidden_if_done
 from pvefleet.facts.section import Reads
@@ -141,7 +141,7 @@ def build_run_report(
     protection = data_protection(lanes, outcome, header.accepted)
     can_undo = outcome.is_open and can_revert(lanes, entries)
     failures = tuple(failure for failure in step_failures(entries) if failure.step in outcome.stuck)
-    advice, next_command = run_advice(
+    advice, endings = run_advice(
         procedure,
         outcome,
         causes=diagnose(lanes, outcome),
@@ -168,12 +168,11 @@ def build_run_report(
         guests=details.guests,
         packages=details.packages,
         summary=procedure.detailed_summary(outcome.premise),
-        next_command=next_command,
         seconds=_run_duration(entries),
         not_undone=steps_not_undone(entries, lanes) if outcome.undone else (),
         failures=failures,
     )
-    return without_repetition(report, procedure.traits.status_command)
+    return with_endings(report, endings)
 
 
 def _outcome(

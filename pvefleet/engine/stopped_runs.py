@@ -26,8 +26,9 @@ from pvefleet.engine.lanes import steps_of
 from pvefleet.engine.lease import Lease, LeaseHeld
 from pvefleet.engine.object_states import targets_of
 from pvefleet.engine.planning import Planned
-from pvefleet.engine.reports.runs import RunReport, RunState
+from pvefleet.engine.reports.runs import Ending, RunReport, RunState
 from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.run_last_line import with_endings
 from pvefleet.facts.agent import black_box
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.held_run import RESCUED_BY
@@ -182,7 +183,7 @@ def with_stopped_run(report: RunReport, borrowed: BorrowedLease, *, returned: bo
         resume = pvefleet_step(
             f"run {run} has waited for this change and is {state}; resume it", TaskCall("run.resume", run)
         )
-        return report.ending_with(resume)
+        return with_endings(report, {Ending.WAITING_RUN: (resume,)})
     if _has_taken_guests(borrowed, report):
         text = f"run {run} has lost {listed(borrowed.down)} and is {state}; abort it"
         return replace(report, advice=(pvefleet_step(text, TaskCall("run.clean --run", run)), *report.advice))
