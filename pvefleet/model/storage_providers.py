@@ -9,6 +9,7 @@ from ipaddress import ip_address
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
+from pvefleet.core.grouping import grouped
 from pvefleet.core.inventory import Endpoint
 from pvefleet.core.storage.types import is_local_zfs
 
@@ -55,9 +56,7 @@ class HostIndex:
 
         *neighbors* are the IP addresses that the nodes have resolved, each with its MAC address in lower case.
         """
-        addresses_by_mac: dict[str, list[str]] = {}
-        for address, mac in neighbors:
-            addresses_by_mac.setdefault(mac, []).append(address)
+        addresses_by_mac = grouped((mac, address) for address, mac in neighbors)
         owners: dict[str, set[str]] = {}
         for node, hosts in nodes.items():
             for host in hosts:

@@ -12,6 +12,7 @@ from pvefleet.core.advice import Fix, remark
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.formatting import listed
+from pvefleet.core.grouping import grouped
 from pvefleet.model.advice.last_line import common_fix
 
 MAX_EVIDENCE_LINES = 8
@@ -61,9 +62,7 @@ def _split_by_fix(group: list[Finding]) -> list[list[Finding]]:
     """Return the parts of *group* whose fixes differ only in the subject, or all of it if there are too many parts."""
     if len(group) == 1 or common_fix(group) is not None:
         return [group]
-    parts: dict[Fix, list[Finding]] = {}
-    for finding in group:
-        parts.setdefault(_masked_fix(finding), []).append(finding)
+    parts = grouped((_masked_fix(finding), finding) for finding in group)
     return list(parts.values()) if len(parts) < _MERGE_THRESHOLDS[group[0].severity] else [group]
 
 

@@ -23,6 +23,7 @@ from parsers.errors import ParseError
 from parsers.replication_cfg import ReplicationJob
 from parsers.replication_state import ReplicationState
 from parsers.storage_cfg import Storage
+from pvefleet.core.grouping import grouped
 from pvefleet.core.node_runtime.allow_list.cluster_formats import STORAGE
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.observation import Seen
@@ -309,9 +310,7 @@ def processes(text: str) -> tuple[Process, ...]:
 
 
 def _logs(text: str) -> tuple[JobLog, ...]:
-    found: dict[str, list[str]] = {}
-    for match in filter(None, map(_LOG_LINE.fullmatch, text.split("\n"))):
-        found.setdefault(match["job"], []).append(match["line"])
+    found = grouped((match["job"], match["line"]) for match in filter(None, map(_LOG_LINE.fullmatch, text.split("\n"))))
     return tuple(JobLog(job, tuple(lines)) for job, lines in found.items())
 
 

@@ -22,6 +22,7 @@ from pvefleet.core.findings.totem import (
     NOT_A_LINK_ADDRESS,
     QDEVICE_NEEDS_LINK_0,
 )
+from pvefleet.core.grouping import grouped
 from pvefleet.core.report import LinkRow, LinkState
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.corosync.change_checks import version_findings
@@ -186,9 +187,7 @@ def _parse_usable_address(text: str) -> Address | None:
 
 
 def _duplicate_findings(conf: CorosyncConf, number: int, parsed: Mapping[str, Address]) -> Iterator[Finding]:
-    owners: dict[str, list[str]] = {}
-    for name, address in parsed.items():
-        owners.setdefault(str(address), []).append(f"{name}, link {number}")
+    owners = grouped((str(address), f"{name}, link {number}") for name, address in parsed.items())
     for node in conf.nodes:
         for link, text in node.addresses:
             known = _parse_usable_address(text)

@@ -12,6 +12,7 @@ from functools import partial
 
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.formatting import listed
+from pvefleet.core.grouping import grouped
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import attempts, expected_findings
@@ -135,9 +136,7 @@ class Takeover:
 
         If a guest's disks were prepared, its target node runs the move, because that node knows whether that failed.
         """
-        by_node: dict[str, list[Relocated]] = {}
-        for guest in guests:
-            by_node.setdefault(guest.target if guest.prepared_disks else self.through, []).append(guest)
+        by_node = grouped((guest.target if guest.prepared_disks else self.through, guest) for guest in guests)
         for number, (node, node_guests) in enumerate(by_node.items()):
             # Only the first command may refuse. Once a guest has moved, the step has acted.
             yield replace(self.move(node_guests), node=node, may_refuse=number == 0)

@@ -25,6 +25,7 @@ from pvefleet.core.findings.guests import (
 )
 from pvefleet.core.findings.joining import NODE_REINSTALLED, NODE_SEPARATED
 from pvefleet.core.formatting import count, listed, selector_for
+from pvefleet.core.grouping import grouped
 from pvefleet.core.node_runtime.allow_list.lines import without_digits
 from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -171,9 +172,7 @@ def outside_owner_findings(chosen: Sequence[Guest]) -> Iterator[Finding]:
 
 def uncertain_match_findings(cluster: Cluster, selection: Selection) -> Iterator[Finding]:
     """Yield a finding for the guests that were skipped because it is unknown whether the selector matches them."""
-    by_term: dict[str, list[int]] = defaultdict(list)
-    for vmid, term in selection.uncertain:
-        by_term[term].append(vmid)
+    by_term = grouped((term, vmid) for vmid, term in selection.uncertain)
     if by_term:
         guests = count(len({vmid for vmid, _ in selection.uncertain}), "guest")
         yield GUESTS_SKIPPED_BY_UNKNOWN_TERM.finding(
@@ -237,10 +236,7 @@ def _former_hostname_findings(cluster: Cluster, chosen: Sequence[Guest]) -> Iter
         return
     host = cluster.nodes[0]
     own = host.members.value.nodename if host.members.or_none else host.pve_name
-    by_directory: dict[str, list[int]] = defaultdict(list)
-    for guest in chosen:
-        if guest.node not in (host.name, own):
-            by_directory[guest.node].append(guest.vmid)
+    by_directory = grouped((guest.node, guest.vmid) for guest in chosen if guest.node not in (host.name, own))
     for name, vmids in by_directory.items():
         message = f"{host.name} cannot start {count(len(vmids), 'guest')} in the directory of another host, {name}"
         yield GUESTS_OF_FORMER_NODE.finding(

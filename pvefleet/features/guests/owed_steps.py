@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from functools import partial
 
+from pvefleet.core.grouping import grouped
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.engine.commands import Command
 from pvefleet.engine.steps import ActionStep, OnResume, Step
@@ -32,9 +33,7 @@ def owe_starts_step(
     *reasons* says for each VMID why the guest is not started now. See :class:`OwedStart` for *by* and *event*.
     """
     vmids = sorted(reasons)
-    by_reason: dict[str, list[int]] = {}
-    for vmid in vmids:
-        by_reason.setdefault(reasons[vmid], []).append(vmid)
+    by_reason = grouped((reasons[vmid], vmid) for vmid in vmids)
     arguments = ("owe", by, event, json.dumps(by_reason))
     done = partial(_are_recorded, node=node, vmids=vmids, event=event)
     return _step(id, title or f"record that {format_vmids(vmids)} should be running", node, arguments, done)

@@ -20,6 +20,7 @@ from enum import StrEnum
 
 from pvefleet.core.errors import UsageError
 from pvefleet.core.formatting import count
+from pvefleet.core.grouping import grouped
 
 _DIGITS = re.compile(r"[0-9]+")
 _RANGE = re.compile(r"([0-9]+)-([0-9]+)")
@@ -218,10 +219,7 @@ class Lookup:
         self._nodes = dict(universe.nodes)
         self._vmids = sorted(guest.vmid for guest in self._guests)
         self._nameless = {guest.vmid for guest in self._guests if guest.name is None}
-        self._by_name: dict[str, list[int]] = {}
-        for guest in self._guests:
-            if guest.name:
-                self._by_name.setdefault(guest.name, []).append(guest.vmid)
+        self._by_name = grouped((guest.name, guest.vmid) for guest in self._guests if guest.name)
         self._indexes: dict[TermKind, _Index] = {}
 
     def select(self, selector: Selector) -> Selection:

@@ -8,6 +8,7 @@ from functools import partial
 
 from pvefleet.core.comments import CommentOwner
 from pvefleet.core.errors import Refused
+from pvefleet.core.grouping import grouped
 from pvefleet.core.perl_text import escape_rule_comment
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.commands import Command
@@ -218,9 +219,7 @@ def describe_rule(settings: RuleSettings) -> str:
 
 def _describe_nodes(settings: RuleSettings) -> str:
     """Describe the nodes by decreasing priority, joining those of equal priority with "or"."""
-    classes: dict[int, list[str]] = {}
-    for node, priority in settings.nodes:
-        classes.setdefault(priority, []).append(node)
+    classes = grouped((priority, node) for node, priority in settings.nodes)
     return ", then ".join(" or ".join(classes[priority]) for priority in sorted(classes, reverse=True))
 
 

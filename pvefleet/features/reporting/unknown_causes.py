@@ -13,6 +13,7 @@ from pvefleet.core.advice import manual_step, native_step, pvefleet_step
 from pvefleet.core.failure import Failure, ObjectKind
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.formatting import selector_for
+from pvefleet.core.grouping import grouped
 from pvefleet.core.task_call import TaskCall
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import reported_guests
@@ -63,9 +64,7 @@ def _merged(group: Sequence[Finding]) -> Finding:
     """Return the most severe finding of *group*, with the codes and objects of the others as evidence."""
     first, *others = sorted(group, key=lambda finding: finding.severity is not Severity.CRITICAL)
     assert first.failure is not None
-    names: dict[str, list[str]] = {}
-    for other in others:
-        names.setdefault(other.code, []).append(other.failure.name if other.failure else other.subject)
+    names = grouped((other.code, other.failure.name if other.failure else other.subject) for other in others)
     same = "; ".join(f"{', '.join(dict.fromkeys(objects))} [{code}]" for code, objects in names.items())
     failures = [finding.failure for finding in group if finding.failure]
     uses = tuple(failure.name for failure in failures if failure is not first.failure)

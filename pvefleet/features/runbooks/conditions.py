@@ -10,6 +10,7 @@ from typing import TypeVar
 
 from pvefleet.core.findings.quorum import STARTALL_WORKER
 from pvefleet.core.formatting import listed
+from pvefleet.core.grouping import grouped
 from pvefleet.facts.host.services import UNITS
 from pvefleet.facts.storage.separate_storages import STATUS_COMMAND
 from pvefleet.features.runbooks.checks import shell_test
@@ -133,9 +134,7 @@ class Conditions:
 
     def runs(self, guests: _Guests, on: NodeValue | None = None) -> Iterator[Condition]:
         """Require that each guest is running on the node *on*, which defaults to the guest's own node."""
-        guests_by_node: dict[NodeValue, list[GuestValue]] = {}
-        for guest in _each(guests):
-            guests_by_node.setdefault(on or guest.node, []).append(guest)
+        guests_by_node = grouped((on or guest.node, guest) for guest in _each(guests))
         words = _("these guests are running on {node}: {guests}")
         for node, own in guests_by_node.items():
             yield self._on(node, words, *_running_checks(own), ask=("runs", *map(str, own)), guests=listed(own))

@@ -11,6 +11,7 @@ from parsers.guest_conf import GuestConf, GuestSnapshot
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guests import BACKUP_SNAPSHOT_LEFT, SNAPSHOT_TREE_BROKEN, SNAPSHOTS_DATED_IN_FUTURE
 from pvefleet.core.formatting import utc_time
+from pvefleet.core.grouping import grouped
 from pvefleet.core.node_runtime.allow_list.lines import without_digits
 from pvefleet.features.guests.listing import match_guests
 from pvefleet.features.guests.selector import Selector
@@ -117,9 +118,7 @@ def walk_snapshot_tree(conf: GuestConf) -> Iterator[tuple[GuestSnapshot, int, st
         yield from ((snapshot, depth, snapshot.parent) for depth, snapshot in enumerate(ordered[1:], 1))
         return
     names = {snapshot.name for snapshot in ordered}
-    children: dict[str | None, list[GuestSnapshot]] = {}
-    for snapshot in ordered:
-        children.setdefault(snapshot.parent if snapshot.parent in names else None, []).append(snapshot)
+    children = grouped((snapshot.parent if snapshot.parent in names else None, snapshot) for snapshot in ordered)
     seen: set[str] = set()
     # Snapshots that no root leads to are in a cycle. Treat the oldest as a root until none remains.
     for root in (*children.get(None, ()), *ordered):

@@ -14,6 +14,7 @@ from pvefleet.core.advice import manual_step, native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.snapshots import BOOKMARKS_BLOCK_ROLLBACK, REPLICA_SNAPSHOT_IN_USE, SNAPSHOT_IN_USE
 from pvefleet.core.formatting import listed
+from pvefleet.core.grouping import grouped
 from pvefleet.core.storage.types import is_local_zfs
 from pvefleet.features.guests.replicas.snapshot_disks import pools_by_node, zfs_datasets
 from pvefleet.features.guests.storages import volumes_of
@@ -91,11 +92,7 @@ def _snapshot_references(
 
 
 def _permanent_by_name(references: Iterable[tuple[str, Reference]]) -> dict[str, list[Reference]]:
-    by_name: dict[str, list[Reference]] = {}
-    for name, reference in references:
-        if reference.is_permanent:
-            by_name.setdefault(name, []).append(reference)
-    return by_name
+    return grouped((name, reference) for name, reference in references if reference.is_permanent)
 
 
 def _saved_ram(snapshots: Iterable[GuestSnapshot], storages: Mapping[str, Storage]) -> Mapping[str, str]:

@@ -16,6 +16,7 @@ from pvefleet.core.findings.standby import (
     STANDBY_CAN_TAKE_OVER,
 )
 from pvefleet.core.formatting import listed, selector_for
+from pvefleet.core.grouping import grouped
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.backup import other_site, standby
 from pvefleet.features.guests.backup.other_site import SiteGuest, SiteGuests, SiteLink
@@ -124,9 +125,7 @@ def _site_findings(cluster: Cluster, site: str, links: dict[SiteGuest, SiteLink]
     state, problem = _site_state(cluster, site)
     if problem and any(guest.is_active for guest in links):
         yield SITE_NOT_CHECKED.finding(site, f"it is unknown whether {site} also runs the guests: {problem}")
-    groups: dict[Kind, list[int]] = {}
-    for guest in links:
-        groups.setdefault(_kind(guest, is_active_there=bool(active[guest])), []).append(guest.vmid)
+    groups = grouped((_kind(guest, is_active_there=bool(active[guest])), guest.vmid) for guest in links)
     for kind, vmids in groups.items():
         message = _MESSAGES[kind].format(site=site, guests=format_vmids(vmids))
         yield kind.finding(site, message, [state], affected=vmids, guests=selector_for(vmids), here=cluster.name)

@@ -9,6 +9,7 @@ from pvefleet.core.advice import native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings import ceph
 from pvefleet.core.formatting import count, listed
+from pvefleet.core.grouping import grouped
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, observations_at
@@ -185,9 +186,7 @@ def _inactive_finding(facts: ClusterFacts, status: CephStatus, down: dict[int, s
     evidence = _summaries(status, _UNAVAILABLE) or states
     if not evidence:
         return None
-    by_node: dict[str, list[str]] = {}
-    for osd, node in down.items():
-        by_node.setdefault(node or "an unknown node", []).append(f"osd.{osd}")
+    by_node = grouped((node or "an unknown node", f"osd.{osd}") for osd, node in down.items())
     causes = [f"down on {node}: {ceph_health.abbreviated_list(osds)}" for node, osds in by_node.items()]
     return ceph.PGS_INACTIVE.finding(_cluster(facts), "some Ceph data is unavailable", [*evidence, *causes])
 

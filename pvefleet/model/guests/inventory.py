@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from parsers.guest_conf import GuestConf
+from pvefleet.core.grouping import grouped
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS, ConfigFile
 from pvefleet.facts.guests.listing import GUESTS, LocalGuests
@@ -267,9 +268,7 @@ class _Resolver:
 
     def _partitions_disagree(self, views: Mapping[str, object]) -> bool:
         """Return whether the partitions disagree with each other, judging by the first node of each."""
-        by_side: dict[int | None, list[object]] = {}
-        for name, view in views.items():
-            by_side.setdefault(self._side.get(name), []).append(view)
+        by_side = grouped((self._side.get(name), view) for name, view in views.items())
         firsts = [side_views[0] for side_views in by_side.values()]
         return any(first != firsts[0] for first in firsts[1:])
 

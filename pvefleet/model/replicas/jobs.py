@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -12,6 +11,7 @@ from parsers.guest_conf import GuestConf
 from parsers.replication_cfg import ReplicationJob
 from parsers.replication_state import ReplicationState
 from parsers.storage_cfg import Storage
+from pvefleet.core.grouping import grouped
 from pvefleet.core.storage.types import known_types, with_reported_sharing
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.demand import if_polled
@@ -129,10 +129,7 @@ class ReplicationView:
 
     @cached_property
     def _jobs_by_guest(self) -> Mapping[int, Sequence[ReplicationJob]]:
-        jobs = defaultdict(list)
-        for job in self.jobs:
-            jobs[job.guest].append(job)
-        return jobs
+        return grouped((job.guest, job) for job in self.jobs)
 
     def jobs_of(self, guest: int) -> Sequence[ReplicationJob]:
         """Return the guest's jobs, including the jobs marked for removal."""
@@ -255,9 +252,7 @@ def has_no_zfs(seen: Seen[Any]) -> bool:
 
 
 def _by_dataset(held: tuple[HeldSnapshot, ...]) -> Mapping[str, frozenset[str]]:
-    found: defaultdict[str, list[str]] = defaultdict(list)
-    for snapshot in held:
-        found[snapshot.dataset].append(snapshot.name)
+    found = grouped((snapshot.dataset, snapshot.name) for snapshot in held)
     return {dataset: frozenset(names) for dataset, names in found.items()}
 
 

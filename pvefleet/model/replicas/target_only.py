@@ -16,6 +16,7 @@ from parsers.guest_conf import GuestConf
 from parsers.replication_cfg import ReplicationJob
 from parsers.storage_cfg import Storage
 from pvefleet.core.formatting import size
+from pvefleet.core.grouping import grouped
 from pvefleet.core.storage.types import is_local_zfs
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.replica_files import REPLICA_FILES, FileScan
@@ -123,9 +124,7 @@ def read_pool(member: NodeFacts, seen: ZfsFacts) -> Pool | None:
     """Return the contents of the pools in the listings *seen* of *member*, or None if a listing failed."""
     if not seen.datasets.is_read or not seen.snapshots.is_read:
         return None
-    snapshots: dict[str, list[VolumeSnapshot]] = {}
-    for snapshot in seen.snapshots.value:
-        snapshots.setdefault(snapshot.dataset, []).append(snapshot)
+    snapshots = grouped((snapshot.dataset, snapshot) for snapshot in seen.snapshots.value)
     guest_disks: dict[int, list[str]] = {}
     set_aside: dict[int, list[str]] = {}
     for dataset in seen.datasets.value:

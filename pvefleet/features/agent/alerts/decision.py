@@ -9,6 +9,7 @@ from math import inf
 
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.quorum import QUORUM_LOST
+from pvefleet.core.grouping import grouped
 from pvefleet.features.agent.alerts.causes import (
     CAUSE_CODES,
     NO_LOGIN,
@@ -245,9 +246,7 @@ def _fire(
     due: Sequence[str], tracked: dict[str, Tracked], related: Mapping[str, Sequence[Finding]], snapshot: Snapshot
 ) -> Iterator[AlertEvent]:
     """Yield one message for each code in *due*. Findings of one kind that appear together have a common cause."""
-    by_code = defaultdict(list)
-    for key in due:
-        by_code[key if tracked[key].is_firing else tracked[key].located.finding.code].append(key)
+    by_code = grouped((key if tracked[key].is_firing else tracked[key].located.finding.code, key) for key in due)
     for first, *others in by_code.values():
         entry = tracked[first]
         affected = frozenset(entry.located.finding.affected)

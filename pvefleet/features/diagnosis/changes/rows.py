@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from pvefleet.core.formatting import utc_time
+from pvefleet.core.grouping import grouped
 from pvefleet.facts.changes.document import NodeChanges
 from pvefleet.facts.changes.items import ItemKind, Key, Transition, is_same
 from pvefleet.features.changes.describe import describe
@@ -83,9 +84,7 @@ def last_healthy_time(states: Mapping[str, NodeChanges]) -> float:
 def change_rows(states: Mapping[str, NodeChanges], actions: Collection[GuestAction], since: float) -> list[ChangeRow]:
     """Return the changes after *since*, newest first."""
     changes = [change for change in cluster_changes(states) if change.transition.latest >= since]
-    by_guest: dict[str, list[GuestAction]] = {}
-    for action in sorted(actions, key=lambda action: -action.ended_at):
-        by_guest.setdefault(action.vmid, []).append(action)
+    by_guest = grouped((action.vmid, action) for action in sorted(actions, key=lambda action: -action.ended_at))
     upgrades = {(change.node, change.transition.latest) for change in changes if change.transition.origin == "dpkg"}
     healthy_at, rows = last_healthy_time(states), []
     for change in changes:

@@ -13,6 +13,7 @@ from pvefleet.cli.views.console import print_labeled, shows_all_columns
 from pvefleet.cli.views.findings import print_findings
 from pvefleet.cli.views.heading import print_heading
 from pvefleet.core.formatting import count, listed
+from pvefleet.core.grouping import grouped
 from pvefleet.facts.changes.items import ItemKind
 from pvefleet.features.diagnosis.changes.report import DEFAULT_DAYS, ChangesReport
 from pvefleet.features.diagnosis.changes.rows import ChangeRow, DifferenceRow
@@ -111,10 +112,7 @@ def _change_entries(rows: Sequence[ChangeRow], *, wide: bool) -> list[_Entry]:
     """Return an entry for each change. Unless *wide*, a day's equal changes and a day's many packages share one."""
     if wide:
         return [_change_entry([row]) for row in rows]
-    packages: dict[str, list[ChangeRow]] = {}
-    for row in rows:
-        if row.item_kind is ItemKind.PACKAGE:
-            packages.setdefault(_day(row), []).append(row)
+    packages = grouped((_day(row), row) for row in rows if row.item_kind is ItemKind.PACKAGE)
     upgrade_days = {day for day, upgraded in packages.items() if _has_many_packages(upgraded)}
     groups: dict[object, list[ChangeRow]] = {}
     for row in rows:

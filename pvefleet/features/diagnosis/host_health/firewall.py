@@ -18,6 +18,7 @@ from pvefleet.core.findings.network import (
     STOPPED_FIREWALL_WOULD_BLOCK,
 )
 from pvefleet.core.formatting import listed, span
+from pvefleet.core.grouping import grouped
 from pvefleet.facts.host.firewall import Firewall
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.network.address_ranges import Addresses, all_addresses_like
@@ -197,9 +198,7 @@ def _findings(network: NodeNetwork, firewall: Firewall, blocked: Sequence[_Block
         kind = FIREWALL_LOCKS_OUT if is_lockout and item.kind == FIREWALL_BLOCKS_ACCESS else item.kind
         by_kind.setdefault(kind if firewall.running else STOPPED_FIREWALL_WOULD_BLOCK, []).append(item)
     for kind, items in by_kind.items():
-        services: dict[str, list[str]] = {}
-        for item in items:
-            services.setdefault(item.hosts, []).append(item.service)
+        services = grouped((item.hosts, item.service) for item in items)
         what = ", and ".join(f"{' and '.join(names)} for {hosts}" for hosts, names in services.items())
         verb = "blocks" if firewall.running else "is stopped; when started, it will block"
         effect = "they keep running, but cannot be managed from the blocked hosts"

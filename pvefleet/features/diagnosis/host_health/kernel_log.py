@@ -11,6 +11,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings import kernel
 from pvefleet.core.findings.kind import Kind, PlaceholderValue
 from pvefleet.core.formatting import listed, span
+from pvefleet.core.grouping import grouped
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.diagnosis.host_health.guests_at_risk import (
     AtRisk,
@@ -114,9 +115,7 @@ def _vmids(events: Events) -> list[int]:
 
 def _quotes(events: Events) -> list[str]:
     """Return the newest message about each device or process, with its age and the number of such messages."""
-    groups: dict[tuple[Fault, str, int | None], list[KernelEvent]] = {}
-    for event in events:
-        groups.setdefault((event.fault.type, event.fault.name, event.fault.vmid), []).append(event)
+    groups = grouped(((event.fault.type, event.fault.name, event.fault.vmid), event) for event in events)
     quotes = []
     for group in list(groups.values())[:_MAX_QUOTES]:
         times = f"{len(group)} times, last " if len(group) > 1 else ""

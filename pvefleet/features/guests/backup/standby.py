@@ -18,6 +18,7 @@ from pvefleet.core.findings.standby import (
     STANDBY_NOT_READ,
 )
 from pvefleet.core.formatting import listed, selector_for
+from pvefleet.core.grouping import grouped
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.boot_records import TASK_HISTORY
 from pvefleet.facts.backup.takeovers import TAKEOVERS
@@ -140,9 +141,7 @@ def standby_pairs(cluster: Cluster) -> tuple[InstancePair, ...]:
     if not cluster.declared_standbys:
         return ()
     own, sites = SiteGuests(cluster), other_site.guests_by_site(cluster)
-    by_name: dict[str, list[SiteGuest]] = {}
-    for guest in own.by_vmid.values():
-        by_name.setdefault(guest.name, []).append(guest)
+    by_name = grouped((guest.name, guest) for guest in own.by_vmid.values())
     pairs = (
         pair_of(cluster, original, site, copy)
         for site in cluster.other_clusters

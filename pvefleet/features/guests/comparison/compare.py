@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
+from pvefleet.core.grouping import grouped
 from pvefleet.facts.backup.backups import BACKUP_LIST, RestorePoint
 from pvefleet.facts.demand import ask, if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -88,9 +89,7 @@ def _without_archives(cluster: Cluster) -> Comparison:
 
 
 def _by_vmid(discrepancies: list[Discrepancy]) -> Mapping[int, tuple[Discrepancy, ...]]:
-    by_vmid: dict[int, list[Discrepancy]] = {}
-    for discrepancy in discrepancies:
-        by_vmid.setdefault(discrepancy.vmid, []).append(discrepancy)
+    by_vmid = grouped((discrepancy.vmid, discrepancy) for discrepancy in discrepancies)
     return {vmid: tuple(by_vmid[vmid]) for vmid in sorted(by_vmid)}
 
 

@@ -14,6 +14,7 @@ from pvefleet.core.findings.unexplained_data import (
     UNEXPLAINED_DISKS,
 )
 from pvefleet.core.formatting import listed
+from pvefleet.core.grouping import grouped
 from pvefleet.features.guests.comparison.advice import fix_for
 from pvefleet.features.guests.comparison.compare import compare_with_config
 from pvefleet.features.guests.comparison.model import Comparison, Difference, Doubt
@@ -59,10 +60,7 @@ def data_finding(cluster: Cluster, comparison: Comparison, vmid: int) -> Finding
 
 def doubt_findings(doubts: Iterable[Doubt]) -> Iterator[Finding]:
     """Yield an acceptable finding for each node or storage that could not be read."""
-    reasons: dict[str, list[str]] = {}
-    for doubt in doubts:
-        if not doubt.cluster:
-            reasons.setdefault(doubt.subject, []).append(doubt.reason)
+    reasons = grouped((doubt.subject, doubt.reason) for doubt in doubts if not doubt.cluster)
     for subject, evidence in reasons.items():
         yield DATA_NOT_COMPARED.finding(subject, f"{subject} may have newer data of the guests", evidence)
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
+from pvefleet.core.grouping import grouped
 from pvefleet.core.storage.naming import format_of
 from pvefleet.core.storage.types import Backend, backend_of, content_key, is_local_zfs, is_option_on, is_shared
 from pvefleet.facts.observation import ProblemKind
@@ -76,9 +77,7 @@ def list_volumes(cluster: Cluster) -> VolumeListing:
                 doubts.append(item)
             else:
                 complete.add((node.name, item))
-    by_vmid: dict[int, list[GuestVolume]] = {}
-    for volume in found.values():
-        by_vmid.setdefault(volume.vmid, []).append(volume)
+    by_vmid = grouped((volume.vmid, volume) for volume in found.values())
     # One node is enough to list a shared storage.
     shared = {name for _, name in complete if name in storages and is_shared(storages[name])}
     return VolumeListing(

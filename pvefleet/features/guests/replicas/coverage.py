@@ -7,7 +7,6 @@ whose configuration was not read is skipped.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from parsers.ha_resources_cfg import HaResource
@@ -22,6 +21,7 @@ from pvefleet.core.findings.replication import (
 )
 from pvefleet.core.findings.storage import SHARING_NOT_CHECKED
 from pvefleet.core.formatting import count
+from pvefleet.core.grouping import grouped
 from pvefleet.core.storage.types import is_local_zfs
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.unknown_sharing import unknown_sharing_findings
@@ -49,7 +49,7 @@ def coverage_findings(
     jobs = _jobs_by_guest(view)
     volumes = {vmid: replicated_volumes(vmid, conf, view.storages.value) for vmid, conf in view.configs.items()}
     for vmid in jobs:
-        yield from volume_findings(view, vmid, [job.id for job in jobs[vmid]], volumes.get(vmid, ()))
+        yield from volume_findings(view, vmid, [job.id for job in jobs.get(vmid, ())], volumes.get(vmid, ()))
     if jobs:
         yield from _unreplicated_findings(view, frozenset(jobs), volumes, subject)
     in_ha = [resource.vmid for resource in ha.resources.or_else({}).values()] if ha else []
@@ -59,11 +59,7 @@ def coverage_findings(
 
 
 def _jobs_by_guest(view: ReplicationView) -> Mapping[int, list[ReplicationJob]]:
-    jobs: dict[int, list[ReplicationJob]] = defaultdict(list)
-    for job in view.jobs:
-        if job.remove_job is None:
-            jobs[job.guest].append(job)
-    return jobs
+    return grouped((job.guest, job) for job in view.jobs if job.remove_job is None)
 
 
 def volume_findings(
@@ -206,7 +202,7 @@ def ha_replica_findings(
         if not owner or allowed is None or not replicated_volumes(vmid, conf, view.storages.value):
             continue
         # Until the scheduler reverses a job after a recovery, its replica is on the node that it names as the source.
-        copies = {job.source if job.source and job.target == owner else job.target for job in jobs[vmid]}
+        copies = {job.source if job.source and job.target == owner else job.target for job in jobs.get(vmid, ())}
         empty = sorted(allowed - copies - {owner})
         if empty:
             message = f"HA may move {sid} to a node that has no replica of its disks: {', '.join(empty)}"

@@ -13,6 +13,7 @@ from pvefleet.core.advice import manual_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.jobs import LAST_COPY_WOULD_BE_DELETED
 from pvefleet.core.formatting import span
+from pvefleet.core.grouping import grouped
 from pvefleet.features.guests.replicas.lost_disks import datasets_of_guest, disks_of
 from pvefleet.features.guests.replicas.snapshot_disks import REPLICATION_PREFIX, pools_by_node
 from pvefleet.model.cached_per_facts import cached_per_facts
@@ -37,9 +38,7 @@ def findings(cluster: Cluster, removed: Iterable[tuple[int, str]], *, overwritte
         removed: pairs of a VMID and a node that loses its volumes of that guest. All of them are removed together.
         overwritten: a replication run would destroy the data. A run cannot overwrite a volume that is not a replica.
     """
-    nodes: dict[int, list[str]] = {}
-    for vmid, node in removed:
-        nodes.setdefault(vmid, []).append(node)
+    nodes = grouped(removed)
     state = _replica_state(cluster)
     for vmid, losing in nodes.items():
         for node in losing:

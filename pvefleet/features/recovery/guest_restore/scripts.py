@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from pvefleet.core.grouping import grouped
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine.attempts import RECORD_FUNCTION
 from pvefleet.engine.commands import REFUSED, UNLIMITED, Command, Queued
@@ -19,7 +20,7 @@ from pvefleet.features.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.features.recovery.guest_restore.native import native_commands
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.features.recovery.guest_restore.placement import target_storage
-from pvefleet.features.recovery.guest_restore.premise import OldVolume, RestoredGuest
+from pvefleet.features.recovery.guest_restore.premise import RestoredGuest
 from pvefleet.features.recovery.guest_restore.volume_listing import LIST_VOLUMES
 
 ASIDE = "/etc/pve/pvefleet-replaced"
@@ -168,9 +169,7 @@ class GuestCommands:
         return f"/etc/pve/nodes/{old.pve_node}/{CONFIG_DIRECTORIES[old.type]}/{self.guest.vmid}.conf" if old else ""
 
     def _rename(self, *, back: bool) -> Iterator[Command]:
-        by_node: dict[str, list[OldVolume]] = {}
-        for volume in self.guest.volumes:
-            by_node.setdefault(volume.node, []).append(volume)
+        by_node = grouped((volume.node, volume) for volume in self.guest.volumes)
         for node, volumes in by_node.items():
             pairs = [(volume.dataset, volume.aside) for volume in volumes]
             note = "; ".join(f"zfs rename {' '.join(pair[::-1] if back else pair)}" for pair in pairs)
