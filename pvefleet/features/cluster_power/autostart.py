@@ -18,7 +18,6 @@ from pvefleet.features.cluster_power.startup_order import ClusterGuest
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.ha.resource_steps import DISABLED, STOPPED
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.maintenance.guest_verdicts import OFF
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
@@ -62,7 +61,7 @@ def plan_rows(cluster: Cluster) -> Iterator[GuestMove]:
 def _would_start(cluster: Cluster) -> Iterator[Guest]:
     resources = cluster.ha.resources.or_else({})
     for guest in cluster.guests:
-        resource = resources.get(sid_of(guest))
+        resource = resources.get(guest.sid)
         if resource and resource.state in (STOPPED, DISABLED) and (guest.conf is None or guest.starts_at_boot.is_yes):
             yield guest
 

@@ -52,7 +52,6 @@ from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import disarm_steps
 from pvefleet.features.ha.disarm import DisarmHa
 from pvefleet.features.ha.resource_steps import IGNORED, STARTED, settings_of
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.maintenance import ceph_steps
 from pvefleet.features.maintenance.ceph_steps import CephBefore
 from pvefleet.features.maintenance.guest_verdicts import SHUT_DOWN
@@ -322,7 +321,7 @@ def _cluster_guests(cluster: Cluster) -> tuple[ClusterGuest, ...]:
     resources = cluster.ha.resources.or_else({})
     found = []
     for guest in _running(cluster):
-        resource = resources.get(sid_of(guest))
+        resource = resources.get(guest.sid)
         ha = settings_of(resource) if resource is not None and resource.state != IGNORED else None
         identity = identity_of(guest.type, guest.conf) if guest.conf else {}
         found.append(replace(ClusterGuest.of(guest), ha=ha, identity=identity))

@@ -49,7 +49,6 @@ from pvefleet.features.ha import disarm_steps, keep_in_place, keep_stopped
 from pvefleet.features.ha.disarm import ArmHa
 from pvefleet.features.ha.keep_in_place import KeptGuest
 from pvefleet.features.ha.resource_steps import IGNORED, STARTED, settings_of
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.ha.standby_gate import started_by_armed_ha, with_standby_gate
 from pvefleet.features.maintenance import ceph_steps
 from pvefleet.features.maintenance.ceph_steps import CephBefore
@@ -365,7 +364,7 @@ class StartCluster(Procedure[Premise]):
         left_ignored = {guest.vmid for guest in ha.kept if guest.is_ignored}
         before = {guest.vmid: guest.ha.state for guest in self.ran or () if guest.ha is not None}
         resources = cluster.ha.resources.value
-        found = {guest.vmid: resources.get(sid_of(guest)) for guest in cluster.guests}
+        found = {guest.vmid: resources.get(guest.sid) for guest in cluster.guests}
         states = {vmid: settings_of(resource).state for vmid, resource in found.items() if resource is not None}
         now = {vmid: before.get(vmid, IGNORED) if state == IGNORED else state for vmid, state in states.items()}
         return {vmid: state for vmid, state in now.items() if state != IGNORED and vmid not in left_ignored}

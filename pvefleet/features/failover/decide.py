@@ -27,7 +27,6 @@ from pvefleet.features.guests.placement.target_node import TargetNode, target_no
 from pvefleet.features.guests.replicas.guest_age import known_since
 from pvefleet.features.guests.replicas.jobs import quorate_view
 from pvefleet.features.guests.selector import ALL_GUESTS, parse, select
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.copy import Copy, best_copy
 from pvefleet.model.copies.listing import backup_copy, spare_copies
@@ -114,10 +113,10 @@ def decide_failover(
         why, risk = why_left_to_ha(guest, ha)
         if risk and f"{risk.code}:{guest.vmid}" in accepted:
             why, risk = "", None
-            released[guest.vmid] = sid_of(guest)
-            wanted = replace(wanted, onboot=is_wanted_by_ha(ha.resources.or_else({})[sid_of(guest)]))
+            released[guest.vmid] = guest.sid
+            wanted = replace(wanted, onboot=is_wanted_by_ha(ha.resources.or_else({})[guest.sid]))
         recovered_by_ha = bool(why) and risk is None and ha.resources.is_read
-        if recovered_by_ha and is_wanted_by_ha(ha.resources.or_else({})[sid_of(guest)]):
+        if recovered_by_ha and is_wanted_by_ha(ha.resources.or_else({})[guest.sid]):
             ha_memory += wanted.memory
         why = untouchable.get(guest.vmid, why)
         if why:
@@ -226,12 +225,12 @@ def why_left_to_ha(guest: Guest, ha: HaModel) -> tuple[str, Risk | None]:
     """Return why a guest is left to HA and, if HA will not recover it, the risk to accept to move it anyway."""
     if not ha.resources.is_read:
         return "the HA configuration could not be read, so the guest may be an HA resource", None
-    resource = ha.resources.value.get(sid_of(guest))
+    resource = ha.resources.value.get(guest.sid)
     disarm = ha.manager.disarm if ha.manager else None
     if resource is None or resource.state == "ignored" or (disarm is not None and disarm.mode == "ignore"):
         return "", None
     if ha.has_active_master and disarm is None:
-        why = _why_not_recovered(resource, ha.services.get(sid_of(guest)))
+        why = _why_not_recovered(resource, ha.services.get(guest.sid))
         return (why, Risk(HA_NOT_RECOVERING, why)) if why else (_RECOVERED, None)
     why = f"the guest is an HA resource, but {'HA is disarmed' if disarm else 'no CRM is active'}"
     return why, Risk(HA_NOT_RECOVERING, why)

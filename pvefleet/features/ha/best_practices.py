@@ -25,7 +25,6 @@ from pvefleet.features.guests.placement.target_node import target_node
 from pvefleet.features.guests.replicas.coverage import steps_before_move
 from pvefleet.features.ha.estimate import check_target_fit, estimate_placement, guest_size
 from pvefleet.features.ha.forecast import PredictedOutcome
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.ha.rule_conflicts import abbreviate_names
@@ -97,7 +96,7 @@ def _started_resources(cluster: Cluster, ha: HaModel) -> Iterator[_StartedResour
     nodes = frozenset(node for node in ha.nodes if ha.node_states.get(node) != "gone")
     allowed = allowed_nodes_by_sid(ha)
     for guest in cluster.guests:
-        sid = sid_of(guest)
+        sid = guest.sid
         resource = ha.resources.value.get(sid)
         if resource is None or not is_wanted_by_ha(resource) or guest.conf is None or guest.outside:
             continue

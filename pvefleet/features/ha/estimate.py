@@ -13,7 +13,6 @@ from pvefleet.features.guests.needs import MIB
 from pvefleet.features.guests.placement.fit import Fit, doubt_findings
 from pvefleet.features.guests.placement.node_fit import can_migrate, can_recover
 from pvefleet.features.ha.forecast import OutcomeKind, PredictedOutcome, simulate_crm
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.ha.node_selection import Capacity, NodeLoads, placement_constraints
@@ -49,7 +48,7 @@ def estimate_placement(
     in_maintenance = frozenset(node for node, state in view.node_states.items() if state == "maintenance")
     scheduler = view.files.options.scheduling if view.files else BASIC
     node_sizes = _node_sizes(cluster, online) if scheduler == STATIC else None
-    guests = {sid_of(guest): guest for guest in cluster.guests}
+    guests = {guest.sid: guest for guest in cluster.guests}
     load = NodeLoads(
         online, node_sizes, {sid: guest_size(guest) for sid, guest in guests.items()} if node_sizes else None
     )
@@ -134,10 +133,8 @@ def move_findings(cluster: Cluster, before: HaModel, after: HaModel) -> Iterator
     for guest, outcome, _ in _changed_outcomes(cluster, before, after):
         fit = check_target_fit(cluster, guest, outcome)
         if fit.obstacles:
-            message = f"HA would try to move {sid_of(guest)} to {outcome.target}, which fails: {fit.why}"
-            yield RULE_MOVES_GUEST_TO_UNFIT_NODE.finding(
-                sid_of(guest), message, [other.why for other in fit.obstacles[1:]]
-            )
+            message = f"HA would try to move {guest.sid} to {outcome.target}, which fails: {fit.why}"
+            yield RULE_MOVES_GUEST_TO_UNFIT_NODE.finding(guest.sid, message, [other.why for other in fit.obstacles[1:]])
         else:
             doubts[guest.vmid] = fit.doubts
     yield from doubt_findings(doubts)
@@ -150,7 +147,7 @@ def _changed_outcomes(
     if not before.has_active_master or not before.available_nodes.is_read or (before.manager and before.manager.disarm):
         return
     current, changed = estimate_placement(cluster, before), estimate_placement(cluster, after)
-    guests = {sid_of(guest): guest for guest in cluster.guests}
+    guests = {guest.sid: guest for guest in cluster.guests}
     for sid, outcome in changed.outcomes.items():
         if (
             sid in guests

@@ -10,7 +10,6 @@ from pvefleet.core.findings.ha import GUESTS_SHUT_DOWN_BY_HA
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.startup import shutdown_timeout, startup_of
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.model.guests.guest import Guest
 
 HA_SHUTDOWN_TIMEOUT = 60
@@ -37,14 +36,14 @@ def state_change_impact(*, starting: Sequence[str] = (), stopping: Sequence[str]
 
 def shutdown_finding(cluster: str, guests: Sequence[Guest]) -> Finding:
     """Return the finding for running *guests* whose requested state becomes ``stopped`` or ``disabled``."""
-    parts = ["HA will shut down " + ", ".join(f"{sid_of(guest)} {guest.known_name}".rstrip() for guest in guests)]
+    parts = ["HA will shut down " + ", ".join(f"{guest.sid} {guest.known_name}".rstrip() for guest in guests)]
     if any(guest.type == "qemu" for guest in guests):
         parts.append(f"HA stops a VM by force after {HA_SHUTDOWN_TIMEOUT} s")
     if any(guest.type != "qemu" for guest in guests):
         parts.append(f"a container that has not stopped after {HA_SHUTDOWN_TIMEOUT} s keeps running, in HA state error")
     for guest in guests:
         if (down := startup_of(guest.conf).down or 0) > HA_SHUTDOWN_TIMEOUT:
-            parts.append(f"HA ignores the shutdown timeout (down={down}) of {sid_of(guest)}")
+            parts.append(f"HA ignores the shutdown timeout (down={down}) of {guest.sid}")
     first = guests[0]
     shutdown = (
         f"{'qm' if first.type == 'qemu' else 'pct'} shutdown {first.vmid} --timeout {shutdown_timeout(first.conf)}"

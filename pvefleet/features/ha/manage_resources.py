@@ -39,7 +39,7 @@ from pvefleet.features.guests.unknown_sharing import unknown_sharing_findings
 from pvefleet.features.ha import resource_steps, rule_steps
 from pvefleet.features.ha.forced_stop import shutdown_finding, state_change_impact
 from pvefleet.features.ha.resource_steps import DISABLED, IGNORED, STARTED, STOPPED, HaSettings, ResourceChange
-from pvefleet.features.ha.rule_request import not_an_ha_resource, sid_of
+from pvefleet.features.ha.rule_request import not_an_ha_resource
 from pvefleet.features.ha.rule_steps import RuleChange
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
@@ -99,7 +99,7 @@ class _ManageGuests(Procedure[Premise]):
                 yield HA_GUEST_IN_ERROR.finding(pending.sid, message, guest=pending.sid[3:])
         stopping = {change.sid for change in changes if change.state in (STOPPED, DISABLED)}
         running = [guest for guest in self._selected_guests(cluster) if guest.state is GuestState.RUNNING]
-        if shut_down := [guest for guest in running if sid_of(guest) in stopping]:
+        if shut_down := [guest for guest in running if guest.sid in stopping]:
             yield shutdown_finding(cluster.name or "cluster", shut_down)
             yield from guest_stop_findings(cluster, {guest.vmid for guest in shut_down})
 
@@ -110,7 +110,7 @@ class _ManageGuests(Procedure[Premise]):
         )
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
-        running = {sid_of(guest) for guest in self._selected_guests(cluster) if guest.state is GuestState.RUNNING}
+        running = {guest.sid for guest in self._selected_guests(cluster) if guest.state is GuestState.RUNNING}
         states = {guest.sid: guest.state or IGNORED for guest in premise.guests}
         changed = [guest.sid for guest in premise.guests if not guest.before or guest.before.state != states[guest.sid]]
         lines = state_change_impact(
@@ -129,10 +129,10 @@ class _ManageGuests(Procedure[Premise]):
         states = {change.sid: change.state for change in changes}
         starting = {change.sid for change in changes if change.starts}
         for guest in self._selected_guests(cluster):
-            state = states.get(sid_of(guest))
+            state = states.get(guest.sid)
             if state == IGNORED:
                 yield from guest_state.promise_unchanged([guest])
-            elif sid_of(guest) in starting or (state and guest.state in _RUN_STATE):
+            elif guest.sid in starting or (state and guest.state in _RUN_STATE):
                 yield GuestPromise(guest.vmid, guest.type, running=state == STARTED)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
@@ -165,7 +165,7 @@ class _ManageGuests(Procedure[Premise]):
             raise Refused("the HA resource configuration could not be read")
         changes = []
         for guest in self._selected_guests(cluster):
-            sid = sid_of(guest)
+            sid = guest.sid
             resource = ha.resources.value.get(sid)
             before = resource_steps.settings_of(resource, self.typed_comment) if resource else None
             change = ResourceChange(sid, f"{sid} {guest.known_name}".rstrip(), before, self.new_settings(guest, before))
@@ -223,7 +223,7 @@ class AddGuests(_ManageGuests):
         changes = self._changes(cluster)
         yield from _missing_replica_findings(cluster, changes)
         new = {change.sid for change in changes}
-        added = [guest for guest in self._selected_guests(cluster) if sid_of(guest) in new]
+        added = [guest for guest in self._selected_guests(cluster) if guest.sid in new]
         yield from unknown_sharing_findings(cluster.replication, (guest.vmid for guest in added), SHARING_UNKNOWN)
         storages = cluster.storages.or_none
         for guest in added:
@@ -292,7 +292,7 @@ class SetGuests(_ManageGuests):
         ha, changes = cluster.ha, self._changes(cluster)
         changing = {change.sid for change in changes}
         for guest in self._selected_guests(cluster):
-            sid = sid_of(guest)
+            sid = guest.sid
             if sid not in changing and sid in ha.services and ha.services[sid].state == "error":
                 message = f"HA resource {sid} is in error state, although its requested state is already {self.state}"
                 yield HA_GUEST_IN_ERROR.finding(sid, message, guest=guest.vmid)

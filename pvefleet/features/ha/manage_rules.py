@@ -34,7 +34,7 @@ from pvefleet.features.ha import estimate, rule_steps
 from pvefleet.features.ha.resource_steps import ha_manager_node
 from pvefleet.features.ha.rule_compliance import evaluate_rules
 from pvefleet.features.ha.rule_findings import rule_findings
-from pvefleet.features.ha.rule_request import RuleRequest, requested_rule, sid_of
+from pvefleet.features.ha.rule_request import RuleRequest, requested_rule
 from pvefleet.features.ha.rule_settings import RuleSettings, configured_settings, require_support, with_rules
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_conflicts import abbreviate_names
@@ -101,7 +101,9 @@ class ManagePlacement(Procedure[_P]):
             ],
             "HA cannot move {} to a suitable node": [guests[move.guest] for move in moves if not move.target],
         }
-        lines = (text.format(listed(list(map(sid_of, affected)))) for text, affected in templates.items() if affected)
+        lines = (
+            text.format(listed([guest.sid for guest in affected])) for text, affected in templates.items() if affected
+        )
         return (*lines, *restart_impact("", (guests[vmid] for vmid in long), long))
 
     def plan_details(self, premise: _P | None, cluster: Cluster) -> Details:  # noqa: ARG002

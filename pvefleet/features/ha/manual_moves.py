@@ -13,7 +13,6 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.features.guests.placement.fit import Doubt
 from pvefleet.features.guests.placement.node_fit import can_migrate
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.ha.rule_conflicts import abbreviate_names
@@ -64,7 +63,7 @@ def undecided_targets(cluster: Cluster, unavailable: Collection[str]) -> list[st
 def blocked_move_findings(blocked: Sequence[Guest], lost: frozenset[str]) -> Iterator[Finding]:
     """Yield a finding for each node that has *blocked* guests."""
     for node in sorted({guest.node for guest in blocked}):
-        names = abbreviate_names([sid_of(guest) for guest in blocked if guest.node == node])
+        names = abbreviate_names([guest.sid for guest in blocked if guest.node == node])
         move = "failover" if node in lost else "migration"
         call = TaskCall("runbook.drill --lost", node) if node in lost else TaskCall("node.drain", node, "--plan")
         fix = (pvefleet_step("Show the fix for each guest", call),)

@@ -22,7 +22,7 @@ from pvefleet.features.guests.selector import parse
 from pvefleet.features.ha.estimate import estimate_placement
 from pvefleet.features.ha.forecast import OutcomeKind
 from pvefleet.features.ha.resource_steps import HaSettings, settings_of
-from pvefleet.features.ha.rule_request import not_an_ha_resource, sid_of
+from pvefleet.features.ha.rule_request import not_an_ha_resource
 from pvefleet.features.ha.rule_settings import configured_settings, with_settings
 from pvefleet.features.ha.rule_steps import RuleChange
 from pvefleet.model.cluster import Cluster
@@ -55,7 +55,7 @@ class StuckResource:
     @property
     def sid(self) -> str:
         """The resource ID."""
-        return sid_of(self.guest)
+        return self.guest.sid
 
     @property
     def label(self) -> str:
@@ -83,7 +83,7 @@ def diagnose_resource(cluster: Cluster, selector: str) -> StuckResource:
         numbers = ", ".join(str(match.vmid) for match in guests)
         raise UsageError(f"{selector} matches several guests: {numbers}", hint="recover one guest at a time")
     (guest,) = guests
-    resource, service = ha.resources.value.get(sid_of(guest)), ha.services.get(sid_of(guest))
+    resource, service = ha.resources.value.get(guest.sid), ha.services.get(guest.sid)
     if resource is None:
         raise not_an_ha_resource(guest.vmid)
     return StuckResource(

@@ -16,7 +16,6 @@ from pvefleet.core.stored_names import stored_as
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.listing import match_guests
 from pvefleet.features.guests.selector import Selector, TermKind, parse
-from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.features.ha.rule_settings import NEGATIVE, RuleSettings
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
@@ -53,11 +52,6 @@ class RuleRequest:
     failback: bool | None = None
 
 
-def sid_of(guest: Guest | PlacedGuest) -> str:
-    """Return the guest's HA resource ID, such as ``vm:100``."""
-    return f"{'vm' if guest.type == 'qemu' else 'ct'}:{guest.vmid}"
-
-
 def not_an_ha_resource(vmid: int) -> UsageError:
     """Return the error for a guest that a command requires to be an HA resource."""
     return UsageError(
@@ -71,13 +65,13 @@ def select_ha_resources(cluster: Cluster, view: HaModel, selector_text: str) -> 
     chosen, managed = match_guests(cluster, selector).guests, view.resources.or_none
     if managed is None or not chosen:
         raise Refused("the guest list or the HA resource configuration could not be read")
-    outside = [guest for guest in chosen if sid_of(guest) not in managed]
+    outside = [guest for guest in chosen if guest.sid not in managed]
     named = [guest for guest in outside if _is_named_explicitly(guest, selector)]
     if named or len(outside) == len(chosen):
         vmids = ",".join(str(guest.vmid) for guest in named or outside)
         hint = pvefleet_step("add them to HA first", TaskCall("ha.add", vmids))
         raise UsageError(f"these guests are not HA resources: {vmids}", hint=hint)
-    return tuple(sid_of(guest) for guest in chosen if sid_of(guest) in managed)
+    return tuple(guest.sid for guest in chosen if guest.sid in managed)
 
 
 def _is_named_explicitly(guest: Guest, selector: Selector) -> bool:
@@ -145,7 +139,7 @@ def requested_members(cluster: Cluster, view: HaModel, request: RuleRequest, bef
     sids = set(select_ha_resources(cluster, view, request.guests) if request.guests else before)
     sids.update(select_ha_resources(cluster, view, request.add_guests) if request.add_guests else ())
     return sids.difference(
-        map(sid_of, match_guests(cluster, parse(request.drop_guests)).guests) if request.drop_guests else ()
+        [guest.sid for guest in match_guests(cluster, parse(request.drop_guests)).guests] if request.drop_guests else ()
     )
 
 

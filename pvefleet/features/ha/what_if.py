@@ -19,7 +19,7 @@ from pvefleet.features.ha.estimate import Estimate, guest_size
 from pvefleet.features.ha.forecast import OutcomeKind, PredictedOutcome
 from pvefleet.features.ha.manage_rules import conflict_findings
 from pvefleet.features.ha.manual_moves import ForecastFailover, ManualMove, blocked_move_findings, manual_moves
-from pvefleet.features.ha.rule_request import RuleRequest, requested_rule, resolve_node_names, sid_of
+from pvefleet.features.ha.rule_request import RuleRequest, requested_rule, resolve_node_names
 from pvefleet.features.ha.rule_settings import configured_settings, require_support, with_rules
 from pvefleet.features.ha.rule_steps import describe_rule
 from pvefleet.features.ha.what_if_report import GuestForecast, NodeForecast, WhatIfReport
@@ -83,7 +83,7 @@ def simulate_scenario(
     outage = outage_of(cluster, nodes=lost)
     quorate = keeps_quorum(cluster, lost, has_qdevice=outage.qdevice is None)
     running = (guest for guest in cluster.guests if guest.state is GuestState.RUNNING)
-    left = [guest for guest in running if sid_of(guest) not in estimated.outcomes]
+    left = [guest for guest in running if guest.sid not in estimated.outcomes]
     moves = manual_moves(cluster, left, lost, drained, forecast_failover) if forecast_failover else {}
     fates = tuple(_guest_outcomes(cluster, simulated, estimated, moves, lost=lost, drained=drained, quorate=quorate))
     guests = tuple(_with_lost_storages(cluster, [fate for fate, _ in fates], outage))
@@ -132,7 +132,7 @@ def _guest_outcomes(
     quorate: bool,
 ) -> Iterator[tuple[GuestForecast, tuple[Doubt, ...]]]:
     for guest in cluster.guests:
-        outcome = estimated.outcomes.get(sid_of(guest))
+        outcome = estimated.outcomes.get(guest.sid)
         if outcome is None and guest.node not in lost | drained:
             continue
         move = moves.get(guest.vmid)
@@ -147,10 +147,10 @@ def _guest_outcomes(
         elif outcome:
             doubts = fit.doubts
         row = GuestForecast(
-            sid=sid_of(guest),
+            sid=guest.sid,
             vmid=guest.vmid,
             name=guest.known_name,
-            under_ha=sid_of(guest) in ha.resources.or_else({}),
+            under_ha=guest.sid in ha.resources.or_else({}),
             source=fate.source,
             target=fate.target or None,
             fate=fate.kind,

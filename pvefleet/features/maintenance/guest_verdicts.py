@@ -25,7 +25,6 @@ from pvefleet.features.guests.steps.gates import eligible_target_nodes
 from pvefleet.features.ha.estimate import BASIC, STATIC, estimate_placement, guest_size
 from pvefleet.features.ha.forecast import OutcomeKind, PredictedOutcome
 from pvefleet.features.ha.resource_steps import STARTED, STOPPED, HaSettings, settings_of
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.ha.suspended_rules import SuspendedRule, with_suspended
 from pvefleet.features.maintenance.options import DrainOptions
 from pvefleet.features.maintenance.rule_choice import choose_rules
@@ -34,7 +33,7 @@ from pvefleet.features.migration.migrate_and_failback import migration_row
 from pvefleet.features.migration.plan import largest_first, open_doubts, place_guest
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.guest import Guest, GuestState, resource_id
 from pvefleet.model.ha.state import HaModel
 from pvefleet.model.quorum.expected_votes import online_nodes
 from pvefleet.model.replicas.volumes import first_volume, split_properties
@@ -51,6 +50,11 @@ class StoppedGuest:
     type: str
     name: str
     ha: HaSettings | None = None
+
+    @property
+    def sid(self) -> str:
+        """The guest's HA resource ID."""
+        return resource_id(self.type, self.vmid)
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,25 +191,21 @@ def _judge(
     for guest in moved:
         planner.shift_memory(guest, relocated[guest.vmid])
     services = {
-        sid_of(guest): replace(ha.services[sid_of(guest)], node=relocated[guest.vmid])
+        guest.sid: replace(ha.services[guest.sid], node=relocated[guest.vmid])
         for guest in moved
-        if sid_of(guest) in ha.services
+        if guest.sid in ha.services
     }
-    managed = {guest.vmid: ha.resources.value[sid_of(guest)] for guest in own if sid_of(guest) in ha.resources.value}
+    managed = {guest.vmid: ha.resources.value[guest.sid] for guest in own if guest.sid in ha.resources.value}
     managed = {vmid: resource for vmid, resource in managed.items() if resource.state != "ignored"}
     projected = replace(ha, services={**ha.services, **services})
-    outcomes = forecast_drain(
-        cluster, node, projected, {sid_of(guest) for guest in own if guest.vmid in planner.stopped}
-    )
+    outcomes = forecast_drain(cluster, node, projected, {guest.sid for guest in own if guest.vmid in planner.stopped})
     # HA does not consider this plan, so reserve its capacity before placing the other guests.
     for guest in own:
         if guest.vmid in managed and guest.state is not GuestState.STOPPED:
-            service = ha.services.get(sid_of(guest))
+            service = ha.services.get(guest.sid)
             unknown = PredictedOutcome(OutcomeKind.LEFT, node, node, runs=True)
             given_up = service is not None and service.state == "error"
-            planner.plan_ha_guest(
-                guest, managed[guest.vmid], None if given_up else outcomes.get(sid_of(guest), unknown)
-            )
+            planner.plan_ha_guest(guest, managed[guest.vmid], None if given_up else outcomes.get(guest.sid, unknown))
     stops = {guest.vmid: why for guest, why in verdicts.stops}
     if stops.keys() != planner.stopped.keys():
         return _judge(cluster, node, options, ha, relocated, stops)

@@ -56,11 +56,11 @@ def _shutdown_step(guest: StoppedGuest, drain: DrainPlan, *, id: str, revert: Re
         {place: timeout},
         id=id,
         title=f"shut down {place.label} gracefully (timeout {duration(timeout)})",
-        gate=(partial(is_ignored_by_ha, sid=_sid(guest)),) if is_ha else (),
+        gate=(partial(is_ignored_by_ha, sid=guest.sid),) if is_ha else (),
         gate_timeout=_HA_GATE_TIMEOUT if is_ha else 0.0,
         queue_length=len(drain.stops),
         revocable=is_ha,
-        on_failure=("/bin/sh", "-c", _RETURN_TO_HA, "pvefleet-manage", _sid(guest)) if is_ha else (),
+        on_failure=("/bin/sh", "-c", _RETURN_TO_HA, "pvefleet-manage", guest.sid) if is_ha else (),
         revert=revert,
     )
 
@@ -70,7 +70,7 @@ def _ha_stop_steps(guest: StoppedGuest, drain: DrainPlan, revert: Revert) -> Ite
 
     No undo sets ``stopped`` for a running guest, because HA would then force it off.
     """
-    sid, vmid, node, through = _sid(guest), guest.vmid, drain.node, drain.through
+    sid, vmid, node, through = guest.sid, guest.vmid, drain.node, drain.through
     or_stopped = partial(_holds_or_stopped, sid=sid, node=node, vmid=vmid)
     or_left = partial(passes_or_guest_left, node=node, vmid=vmid)
     manage = resource_steps.change_resources_step(
@@ -112,7 +112,7 @@ def start_step(guest: StoppedGuest, node: str, through: str) -> ActionStep:
             _state_change(guest, STARTED),
             through=through,
             id=f"start/{guest.vmid}",
-            title=f"start {_sid(guest)} {guest.name}".rstrip() + " again",
+            title=f"start {guest.sid} {guest.name}".rstrip() + " again",
             gate=(
                 partial(_runs_only_on_its_owner, guest=guest),
                 partial(no_import_where_ha_starts, vmids=(guest.vmid,)),
@@ -178,10 +178,6 @@ def _holds_or_stopped(cluster: Cluster, *, checks: tuple[Check, ...], sid: str, 
     return MET if state == STOPPED else passes_or_guest_left(cluster, checks=checks, node=node, vmid=vmid)
 
 
-def _sid(guest: StoppedGuest) -> str:
-    return f"{'vm' if guest.type == 'qemu' else 'ct'}:{guest.vmid}"
-
-
 def _state_change(guest: StoppedGuest, state: str) -> tuple[ResourceChange]:
     assert guest.ha is not None
-    return (ResourceChange(_sid(guest), _sid(guest), guest.ha, replace(guest.ha, state=state)),)
+    return (ResourceChange(guest.sid, guest.sid, guest.ha, replace(guest.ha, state=state)),)

@@ -31,7 +31,6 @@ from pvefleet.features.ha import resource_steps
 from pvefleet.features.ha.crm_commands import crm_accepts_commands
 from pvefleet.features.ha.estimate import estimate_placement
 from pvefleet.features.ha.move_request import MIGRATE, MoveRequest
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.ha.suspended_rules import SuspendedRule, marked_rules
 from pvefleet.features.maintenance import ceph_steps, checks, node_steps, rule_steps, stop_steps
 from pvefleet.features.maintenance.drain_plan import fails_back
@@ -247,10 +246,10 @@ class Undrain(Procedure[UndrainPlan]):
             guest = elsewhere.get(vmid)
             if guest is None or vmid in decided or vmid in blocked:
                 continue
-            order = MoveRequest(MIGRATE, sid_of(guest), self.node)
+            order = MoveRequest(MIGRATE, guest.sid, self.node)
             if guest.node != taker:
                 staying[vmid] = f"the guest was moved to {guest.node} after the drain"
-            elif in_service and sid_of(guest) in view.services and (objection := order.rejection_reason(cluster, {})):
+            elif in_service and guest.sid in view.services and (objection := order.rejection_reason(cluster, {})):
                 staying[vmid] = objection
             else:
                 wanted.append(str(vmid))
@@ -277,15 +276,15 @@ class Undrain(Procedure[UndrainPlan]):
         suspended = {rule.name for rule, _ in marked_rules(view)}
         unruled = {sid for rule in all_constraints(view) if rule.name in suspended for sid in rule.resources}
         for guest in elsewhere.values():
-            service, outcome = view.services.get(sid_of(guest)), outcomes.get(sid_of(guest))
+            service, outcome = view.services.get(guest.sid), outcomes.get(guest.sid)
             if service is None or outcome is None or self.node not in (service.maintenance_node, service.target):
                 continue
             if outcome.runs and outcome.target == self.node:
                 returning.append(guest)
             elif outcome.runs:
-                cause = "its HA rules prefer that node" if sid_of(guest) in failback else "failback is disabled"
+                cause = "its HA rules prefer that node" if guest.sid in failback else "failback is disabled"
                 staying[guest.vmid] = f"HA keeps the guest on {outcome.target or guest.node} because {cause}"
-                if sid_of(guest) in unruled:
+                if guest.sid in unruled:
                     staying[guest.vmid] += "; the restored HA rule may still move it or another guest"
         return tuple(returning), staying
 

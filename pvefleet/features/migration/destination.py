@@ -50,7 +50,6 @@ from pvefleet.features.guests.sources.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.features.guests.steps import guest_lanes
 from pvefleet.features.guests.steps.copy_estimate import estimate_copy
 from pvefleet.features.guests.steps.downtime import CopyEstimate
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.replication import run_checks
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.copy import best_copy
@@ -415,7 +414,7 @@ def _recovery_obstacles(
     if why_left_to_ha(guest, planned.cluster.ha)[0] and not is_left_alone_by_ha(planned.cluster, guest.vmid):
         yield (
             "the guest is an HA resource; remove it from HA first and add it again afterwards: ha-manager remove "
-            f"{sid_of(guest)}"
+            f"{guest.sid}"
         )
     if guest.state is GuestState.RUNNING:
         yield f"the guest is still running on {guest.node}; stop it before you start its replica; {cause}"

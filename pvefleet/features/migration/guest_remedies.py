@@ -19,7 +19,6 @@ from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.ha.crm_commands import resource_accepts_commands
 from pvefleet.features.ha.move_request import MIGRATE, MoveRequest
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.runs.storage import write_problem_fix
@@ -74,14 +73,14 @@ def migration_hint(cluster: Cluster, vmid: int, target: str, storage_map: Storag
 
 def _guest_remedies(cluster: Cluster, guest: Guest, fits: Mapping[str, Fit]) -> Iterator[Fix]:
     """Yield a remedy for each obstacle on the node that has the fewest."""
-    service = cluster.ha.services.get(sid_of(guest))
+    service = cluster.ha.services.get(guest.sid)
     if service is not None and service.state == "error":
         yield (pvefleet_step("Recover {guests} from the HA error state", TaskCall("ha.recover", guest.vmid)),)
     elif fits and all(fit.obstacles for fit in fits.values()):
         target = min(fits, key=lambda node: len(fits[node].obstacles))
         for obstacle in fits[target].obstacles:
             yield from obstacle_remedies(cluster, guest, target, obstacle)
-    elif service is not None and not resource_accepts_commands(cluster, sid=sid_of(guest)).met:
+    elif service is not None and not resource_accepts_commands(cluster, sid=guest.sid).met:
         yield (
             manual_step("Wait until HA has finished starting, stopping or moving {guests}"),
             pvefleet_step("Show its state", TaskCall("ha.status")),
@@ -100,7 +99,7 @@ def _guest_remedies(cluster: Cluster, guest: Guest, fits: Mapping[str, Fit]) -> 
 def _placement_remedy(cluster: Cluster, guest: Guest, fits: Mapping[str, Fit]) -> Fix:
     """Return the remedy for an HA guest that fits another node, although HA would not move it there."""
     for node, fit in fits.items():
-        if fit.may_try and not MoveRequest(MIGRATE, sid_of(guest), node).rejection_reason(cluster, {}):
+        if fit.may_try and not MoveRequest(MIGRATE, guest.sid, node).rejection_reason(cluster, {}):
             return (
                 pvefleet_step("Move {guests} to a node that can take it", TaskCall("ha.migrate", guest.vmid, node)),
             )

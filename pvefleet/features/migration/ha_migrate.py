@@ -20,7 +20,6 @@ from pvefleet.features.guests.steps.downtime import impact_line, migration_impac
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.ha.forced_stop import shutdown_warning
 from pvefleet.features.ha.move_request import MIGRATE, RELOCATE, MoveRequest, Premise
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.migration.destination import PLAN_READS, Destination
 from pvefleet.features.migration.guest_remedies import obstacle_fix
 from pvefleet.model.cluster import Cluster
@@ -58,7 +57,7 @@ class _MoveGuest(Procedure[Premise]):
         """Yield HA's own objections, and the obstacles that HA does not check: disks, devices and capacity."""
         yield from self._order.findings(cluster)
         target, movers = Destination(cluster, self.node), self._order.moving_sids(cluster)
-        guests = [guest for guest in cluster.guests if sid_of(guest) in movers and guest.node != self.node]
+        guests = [guest for guest in cluster.guests if guest.sid in movers and guest.node != self.node]
         yield from transfer_findings(cluster, ((guest.node, self.node) for guest in guests))
         yield from migration_doubts(cluster, {guest.vmid: self.node for guest in guests})
         running = (guest for guest in guests if guest.state is GuestState.RUNNING)
@@ -73,9 +72,9 @@ class _MoveGuest(Procedure[Premise]):
             fix: Fix = _RELOCATE_FIX if fit.obstacles and not target.fit(guest, by_ha=True, live=False).why else ()
             fix = fix or obstacle_fix(cluster, guest, self.node, fit)
             verdict = "cannot be moved" if fit.obstacles else "may fail to move"
-            message = f"{sid_of(guest)} {verdict} to {self.node}: {fit.why}"
+            message = f"{guest.sid} {verdict} to {self.node}: {fit.why}"
             yield MIGRATION_WOULD_FAIL.finding(
-                sid_of(guest), message, fix=fix, guest=self.guest, node=guest.node, to=self.node
+                guest.sid, message, fix=fix, guest=self.guest, node=guest.node, to=self.node
             )
 
     def premise(self, cluster: Cluster) -> Premise:

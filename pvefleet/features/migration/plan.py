@@ -22,7 +22,6 @@ from pvefleet.features.guests.selector import ALL_GUESTS, parse, select
 from pvefleet.features.guests.steps.gates import eligible_target_nodes
 from pvefleet.features.ha.crm_commands import crm_accepts_commands, resource_accepts_commands
 from pvefleet.features.ha.move_request import MIGRATE, MoveRequest
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.migration.destination import Destination, Migration, MigrationMode
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
@@ -99,7 +98,7 @@ def migration_plan(
     for guest in largest_first(
         candidate for candidate in inventory.guests if candidate.vmid in chosen and candidate.node != to
     ):
-        ha_accepts = first_unmet((crm_accepts_commands, partial(resource_accepts_commands, sid=sid_of(guest))), cluster)
+        ha_accepts = first_unmet((crm_accepts_commands, partial(resource_accepts_commands, sid=guest.sid)), cluster)
         by_ha = with_ha and ha_accepts.met
         if with_ha and not by_ha and _is_managed_by_ha(cluster, guest):
             settled = Placement(f"HA cannot migrate the guest: {ha_accepts.why}; check HA: {PROGRAM} ha.status")
@@ -118,8 +117,8 @@ def migration_plan(
         if isinstance(settled.result, ReplicaRecovery):
             from_copies.append(settled.result)
         elif by_ha:
-            migrations.append(replace(settled.result, ha=sid_of(guest)))
-            ha_targets[sid_of(guest)] = settled.result.target
+            migrations.append(replace(settled.result, ha=guest.sid))
+            ha_targets[guest.sid] = settled.result.target
         else:
             migrations.append(settled.result)
     risks = [finding for node in nodes if to for _, finding in sorted(node.unreplicated_data.items())]
@@ -170,7 +169,7 @@ def _place_by_ha_rules(
 ) -> Placement:
     """Place an HA guest on a node that its rules allow, given the *planned* target of other HA resources."""
     others = [node for node in nodes if node.to != guest.node]
-    objections = [MoveRequest(MIGRATE, sid_of(guest), node.to).rejection_reason(cluster, planned) for node in others]
+    objections = [MoveRequest(MIGRATE, guest.sid, node.to).rejection_reason(cluster, planned) for node in others]
     allowed = [node for node, why in zip(others, objections, strict=True) if not why]
     return Placement(objections[0]) if others and not allowed else place_guest(guest, allowed, by_ha=True)
 

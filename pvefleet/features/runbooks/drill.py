@@ -48,7 +48,6 @@ from pvefleet.features.guests.providers import current_providers, keeps_quorum, 
 from pvefleet.features.guests.sources.trials import RESTORE_TESTS, TrialOutcome, TrialResult
 from pvefleet.features.ha.forecast import OutcomeKind
 from pvefleet.features.ha.manual_moves import undecided_targets
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.ha.what_if import predict_ha_guests
 from pvefleet.features.ha.what_if_report import GuestForecast
 from pvefleet.features.recovery.guest_restore.decide import starts_after_node_failure
@@ -272,7 +271,7 @@ def _restored_row(cluster: Cluster, guest: Guest, source: BackupSource) -> Guest
     if (backup := source.newest) is None:
         return row
     if not obstacles and resources is not None and guest.conf is not None:
-        resource = resources.get(sid_of(guest))
+        resource = resources.get(guest.sid)
         row = replace(
             row, start=starts_after_node_failure(cluster, guest, (resource.state or "started") if resource else "")
         )

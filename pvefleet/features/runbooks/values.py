@@ -18,7 +18,6 @@ from pvefleet.features.guests.rescue import guests_moved_by_hand, moved_guests
 from pvefleet.features.guests.sources.archive_configs import excluded_disks
 from pvefleet.features.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_rank
 from pvefleet.features.guests.steps import import_commands
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.ha.what_if import predict_ha_guests
 from pvefleet.features.reporting.fields import cluster_name
 from pvefleet.features.runbooks.ha_rule_values import HaRuleValue, rules_using_node
@@ -404,7 +403,7 @@ def _guests(cluster: Cluster, nodes: Mapping[str, NodeValue]) -> dict[int, Guest
     ha, storages, held = cluster.ha, cluster.storages.or_else({}), held_guests(cluster).or_else({})
     values: dict[int, GuestValue] = {}
     for guest in (guest for guest in cluster.guests if guest.node in nodes and guest.outside is None):
-        resource, conf = ha.resources.or_else({}).get(sid_of(guest)), guest.conf
+        resource, conf = ha.resources.or_else({}).get(guest.sid), guest.conf
         group = failback_group(ha, resource) if resource else None
         was_running = {GuestState.RUNNING: True, GuestState.STOPPED: False}.get(guest.state)
         if not nodes[guest.node].answers:

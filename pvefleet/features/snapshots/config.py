@@ -29,9 +29,7 @@ def snapshot_config(cluster: Cluster, selector: str, name: str, *, diff: bool) -
     require_read(cluster, "guests_owned", "guests.files")
     require_guest_list(cluster, SourceUnread)
     guest = select_single_guest(cluster, selector)
-    snapshot = (
-        next((candidate for candidate in guest.conf.snapshots if candidate.name == name), None) if guest.conf else None
-    )
+    snapshot = guest.known_snapshot(name)
     header = cluster_name(cluster), guest.vmid, guest.node, name
     if guest.conf and name == CURRENT and snapshot is None:
         if diff:

@@ -11,7 +11,6 @@ from pvefleet.core.formatting import listed, named
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.features.snapshots.deletion import Premise, SnapshotDeletion
-from pvefleet.features.snapshots.naming import find_snapshot
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 
@@ -33,7 +32,7 @@ class DeleteSnapshots(SnapshotDeletion):
         return f"delete snapshot {self.snapshot}"
 
     def names(self, cluster: Cluster, guest: Guest) -> Sequence[str]:  # noqa: ARG002 - the name alone decides
-        return [self.snapshot] if find_snapshot(guest, self.snapshot) else []
+        return [self.snapshot] if guest.known_snapshot(self.snapshot) else []
 
     def premise(self, cluster: Cluster) -> Premise:
         """Return the guests that have the snapshot. Raise Refused if there are none."""

@@ -7,9 +7,7 @@ from collections.abc import Collection
 from datetime import datetime
 from functools import lru_cache
 
-from parsers.guest_conf import GuestSnapshot
 from pvefleet.core.errors import UsageError
-from pvefleet.model.guests.guest import Guest
 
 AUTO = "auto"
 """The name that an operator types to request a generated name."""
@@ -65,8 +63,3 @@ def label_of(name: str) -> str | None:
     """
     match = _GENERATED.fullmatch(name)
     return (match[1] or "") if match else None
-
-
-def find_snapshot(guest: Guest, name: str) -> GuestSnapshot | None:
-    """Return the guest's snapshot *name*; None if there is none, or if the configuration was not read."""
-    return next((snapshot for snapshot in guest.conf.snapshots if snapshot.name == name), None) if guest.conf else None

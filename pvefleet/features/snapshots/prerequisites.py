@@ -18,7 +18,6 @@ from pvefleet.features.guests.placement.storage_fit import NodeStorages, node_st
 from pvefleet.features.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.guests.volume_snapshots import is_snapshot_listed
-from pvefleet.features.snapshots.naming import find_snapshot
 from pvefleet.features.snapshots.saved_ram import can_save_ram
 from pvefleet.features.snapshots.sources.qemu_versions import QEMU_VERSIONS
 from pvefleet.model.cluster import Cluster
@@ -97,7 +96,7 @@ def name_conflicts_on_disk(cluster: Cluster, guests: Iterable[Guest], name: str)
     storages, found = cluster.storages.or_else({}), {}
     for guest in guests:
         pool = pools_by_node(cluster).get(guest.node)
-        if guest.conf is None or find_snapshot(guest, name):
+        if guest.conf is None or guest.known_snapshot(name):
             continue
         own_disks = (
             disk for disk in local_disks(guest.conf, storages) if disk.replicable and _DISK.fullmatch(disk.key)

@@ -58,7 +58,7 @@ class DeletionBlockers:
 def deletion_blockers(cluster: Cluster, guest: Guest, wanted: tuple[str, ...]) -> DeletionBlockers:
     """Return what blocks the deletion of the *wanted* snapshots."""
     names = frozenset(wanted)
-    snapshots = [snapshot for snapshot in guest.conf.snapshots if snapshot.name in names] if guest.conf else []
+    snapshots = [snapshot for snapshot in guest.known_snapshots if snapshot.name in names]
     storages = cluster.storages.or_none
     # A guest's snapshots mostly refer to the same few disks, so each distinct option is evaluated only once.
     merged = GuestConf("", tuple({option for snapshot in snapshots for option in snapshot.options}), (), ())

@@ -59,7 +59,6 @@ from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.guests.thin_pools import unwritable_pool_findings
 from pvefleet.features.ha import crm_commands, release_guests
 from pvefleet.features.ha.release_guests import ResourceInError
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.snapshots import references
 from pvefleet.features.snapshots.delete_checks import removal_findings, why_job_cannot_run
 from pvefleet.features.snapshots.delete_steps import (
@@ -71,7 +70,6 @@ from pvefleet.features.snapshots.delete_steps import (
     replication_step,
 )
 from pvefleet.features.snapshots.listing import taken_at
-from pvefleet.features.snapshots.naming import find_snapshot
 from pvefleet.features.snapshots.prerequisites import deletion_obstacles, rollback_obstacles
 from pvefleet.features.snapshots.rollback_checks import (
     blocking_snapshots,
@@ -219,13 +217,13 @@ class RollbackGuest(Procedure[Premise]):
         require_not_held(cluster, guest.vmid)
         newer = blocking_snapshots(cluster, guest, snapshot)
         # If the HA state is unknown, a finding refuses the rollback.
-        wanted = release_guests.requested_state(cluster, sid=sid_of(guest)) if cluster.ha.resources.is_read else ""
+        wanted = release_guests.requested_state(cluster, sid=guest.sid) if cluster.ha.resources.is_read else ""
         jobs = [
             job_to_run(cluster, place) for place in jobs_of(cluster, guest) if not why_job_cannot_run(cluster, place)
         ]
         deleting = _during_deletions(cluster, guest, newer.configured)
         newer_deletions = plan_deletions(cluster, deleting, newer.configured, self.accepted)
-        given_up = release_guests.resources_in_error(cluster, sids=(sid_of(guest),))
+        given_up = release_guests.resources_in_error(cluster, sids=(guest.sid,))
         place = PlacedGuest(guest.vmid, guest.type, guest.node)
         promise = GuestPromise(guest.vmid, guest.type, self.start or snapshot.vmstate, guest.node)
         points = references.rollback_points(cluster, guest.node, snapshot_datasets(cluster, snapshot), self.snapshot)
@@ -249,7 +247,7 @@ class RollbackGuest(Procedure[Premise]):
         roll_back = with_import_gate(_with_reference_gate(self._roll_back(premise), premise), (place.node, place.vmid))
         steps += [roll_back, *map(replication_step, premise.jobs)]
         first, *others = release_guests.with_resource_ignored(
-            steps, sid=sid_of(place), state=premise.wanted, through=place.node, errored_resources=premise.given_up
+            steps, sid=place.sid, state=premise.wanted, through=place.node, errored_resources=premise.given_up
         )
         # Wait for the guest before HA starts to ignore it, not afterwards.
         is_rollback = first is roll_back
@@ -268,7 +266,7 @@ class RollbackGuest(Procedure[Premise]):
         return (premise.place.vmid,)
 
     def _obstacles(self, cluster: Cluster, guest: Guest) -> Iterator[Obstacle]:
-        if snapshot := find_snapshot(guest, self.snapshot):
+        if snapshot := guest.known_snapshot(self.snapshot):
             yield from rollback_obstacles(cluster, guest, snapshot)
 
     def _task(self, place: PlacedGuest) -> str:

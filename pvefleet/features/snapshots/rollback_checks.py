@@ -40,7 +40,6 @@ from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.snapshots import references, volume_orphans
 from pvefleet.features.snapshots.delete_checks import unread_replica_finding, why_job_cannot_run
 from pvefleet.features.snapshots.external_tools import tools_of_snapshots
-from pvefleet.features.snapshots.naming import find_snapshot
 from pvefleet.features.snapshots.prerequisites import rollback_obstacles
 from pvefleet.features.snapshots.unread_storages import unread_volume_findings
 from pvefleet.model import cluster_health
@@ -69,7 +68,7 @@ class BlockingSnapshots:
 
 def require_snapshot(guest: Guest, name: str) -> GuestSnapshot:
     """Return the guest's snapshot *name*, as typed by the operator. Raise UsageError if it is not found."""
-    found = find_snapshot(guest, name)
+    found = guest.known_snapshot(name)
     if found is None:
         message = f"guest {guest.vmid} has no snapshot named {name}"
         if guest.conf is None:
@@ -207,7 +206,7 @@ def _space_findings(
     """
     storages, name = cluster.storages.value, f"{TYPE_LABELS[guest.type]} {guest.vmid}"
     free = {listing.storage: listing.free_bytes for listing in cluster.node(guest.node).volume_listings.or_else(())}
-    deleted = [other for other in (guest.conf.snapshots if guest.conf else ()) if other.name in deleted_first]
+    deleted = [other for other in guest.known_snapshots if other.name in deleted_first]
     for storage in storages.values():
         # qm waits until each old volume is wiped and removed, so only one disk needs the space at a time.
         largest = max(_bytes_by_disk(storage, snapshot), default=0)

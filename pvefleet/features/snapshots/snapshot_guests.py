@@ -25,7 +25,6 @@ from pvefleet.features.guests.replicas.snapshot_disks import pools_by_node, zfs_
 from pvefleet.features.guests.selection import SelectedGuests
 from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.snapshots.listing import taken_at
-from pvefleet.features.snapshots.naming import find_snapshot
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
@@ -95,7 +94,7 @@ def name_conflict_findings(chosen: Iterable[Guest], name: str) -> Iterator[Findi
     found = {
         guest.vmid: f"taken at {taken_at(snapshot) or 'an unknown time'}"
         for guest in chosen
-        if (snapshot := find_snapshot(guest, name)) and not snapshot.snapstate
+        if (snapshot := guest.known_snapshot(name)) and not snapshot.snapstate
     }
     yield from finding_for_guests(
         SNAPSHOT_NAME_TAKEN, name, f"these guests already have a snapshot named {name}:", found
@@ -107,7 +106,7 @@ def incomplete_namesakes(chosen: Iterable[Guest], name: str) -> dict[int, str]:
     return {
         guest.vmid: f"guest {guest.vmid} has an incomplete snapshot named {name}, which must be deleted first"
         for guest in chosen
-        if (snapshot := find_snapshot(guest, name)) and snapshot.snapstate and guest.has_running_task.is_no
+        if (snapshot := guest.known_snapshot(name)) and snapshot.snapstate and guest.has_running_task.is_no
     }
 
 
@@ -126,7 +125,7 @@ def time_spread_note(cluster: Cluster, vmids: Collection[int], *, name: str, wit
     """
     times: list[int] = []
     for guest in cluster.guests:
-        if guest.vmid not in vmids or not (snapshot := find_snapshot(guest, name)):
+        if guest.vmid not in vmids or not (snapshot := guest.known_snapshot(name)):
             continue
         if guest.vmid not in with_ram:
             times.append(snapshot.snaptime or 0)

@@ -160,7 +160,7 @@ class _Checks:
         yield from selector_findings
         piled = []
         for guest in guests:
-            origins = [snapshot_origin(guest.type, snap.name) for snap in (guest.conf.snapshots if guest.conf else ())]
+            origins = [snapshot_origin(guest.type, snap.name) for snap in guest.known_snapshots]
             manual = origins.count(SnapshotOrigin.MANUAL)
             # The temporary snapshot of a running backup must not raise an alert.
             total = manual + origins.count(SnapshotOrigin.AUTOMATIC)

@@ -23,7 +23,6 @@ from pvefleet.features.ha.best_practices import best_practice_findings
 from pvefleet.features.ha.estimate import estimate_placement
 from pvefleet.features.ha.forecast import OutcomeKind
 from pvefleet.features.ha.manage_rules import conflict_findings
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.ha.status_findings import lrm_findings
 from pvefleet.features.ha.what_if import Scenario, simulate_scenario
 from pvefleet.features.ha.what_if_report import GuestForecast
@@ -84,7 +83,7 @@ def guests_to_start(cluster: Cluster, answers: HaAnswers) -> tuple[str, ...]:
     """Return the stopped guests that HA starts once they are added."""
     guests = selected_guests(cluster, answers.guests) if answers.start else ()
     return tuple(
-        sid_of(guest) for guest in guests if guest.state is not GuestState.RUNNING and not is_managed(cluster, guest)
+        guest.sid for guest in guests if guest.state is not GuestState.RUNNING and not is_managed(cluster, guest)
     )
 
 

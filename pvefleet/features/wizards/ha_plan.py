@@ -14,7 +14,7 @@ from pvefleet.features.guests.listing import match_guests
 from pvefleet.features.guests.selector import parse
 from pvefleet.features.ha import resources_command, rules_command
 from pvefleet.features.ha.manage_rules import conflict_findings
-from pvefleet.features.ha.rule_request import requested_group, requested_rule, sid_of
+from pvefleet.features.ha.rule_request import requested_group, requested_rule
 from pvefleet.features.ha.rule_settings import (
     RuleSettings,
     configured_settings,
@@ -53,7 +53,7 @@ def selected_guests(cluster: Cluster, text: str) -> tuple[Guest, ...]:
 
 def is_managed(cluster: Cluster, guest: Guest) -> bool:
     """Check whether a guest is already an HA resource."""
-    return sid_of(guest) in cluster.ha.resources.or_else({})
+    return guest.sid in cluster.ha.resources.or_else({})
 
 
 def supports_rules(cluster: Cluster) -> bool:
@@ -74,12 +74,12 @@ def plan_ha(cluster: Cluster, answers: HaAnswers) -> HaPlan:
     guests, current = selected_guests(cluster, answers.guests), cluster.ha
     if not current.resources.is_read:
         raise Refused("the HA resource configuration could not be read")
-    new = [guest for guest in guests if sid_of(guest) not in current.resources.value]
+    new = [guest for guest in guests if guest.sid not in current.resources.value]
     planned = [_add_stage(new, answers)] if new else []
     for add_stage in planned:
         stage_procedure(add_stage)
     added = (
-        ResourceUpdate(sid_of(guest), "started" if answers.start or guest.state is GuestState.RUNNING else "stopped")
+        ResourceUpdate(guest.sid, "started" if answers.start or guest.state is GuestState.RUNNING else "stopped")
         for guest in new
     )
     cluster = _with_ha_config(cluster, with_resources(current, added))
@@ -126,7 +126,7 @@ def _restricted(
             # Rules and groups cannot be changed during an upgrade from Proxmox VE 8.
             continue
         resources = cluster.ha.resources.or_else({})
-        has_group = any(resources[sid_of(guest)].group for guest in guests)
+        has_group = any(resources[guest.sid].group for guest in guests)
         if stage and (has_group or any(conflict_findings(cluster.ha, updated.ha))):
             continue
         cluster = updated
@@ -179,7 +179,7 @@ def _add_rule(
     if exists:
         return cluster, None
     if is_group:
-        task, view = _ADD_GROUP, with_group(cluster, view, name, settings, dict.fromkeys(map(sid_of, guests), name))
+        task, view = _ADD_GROUP, with_group(cluster, view, name, settings, {guest.sid: name for guest in guests})
     else:
         task, view = _ADD_RULE, with_rules(cluster, view, {name: settings})
     options: dict[str, str | None] = {"guests": _vmids(guests), "prefer": nodes}

@@ -9,7 +9,7 @@ from pvefleet.features.guests.placement.fit import Doubt
 from pvefleet.features.guests.placement.node_fit import needs_of
 from pvefleet.features.ha import rules_command
 from pvefleet.features.ha.resource_steps import DISABLED, IGNORED
-from pvefleet.features.ha.rule_request import resolve_node_names, sid_of
+from pvefleet.features.ha.rule_request import resolve_node_names
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.ha.node_selection import placement_constraints
@@ -39,16 +39,16 @@ def partly_replicated(
     """
     ha, replicas = cluster.ha, replica_nodes(cluster)
     resources, companions = ha.resources.or_else({}), placement_constraints(ha).together_with
-    managed = {sid_of(guest): guest for guest in cluster.guests if sid_of(guest) in resources}
+    managed = {guest.sid: guest for guest in cluster.guests if guest.sid in resources}
     handled: set[str] = set()
     for guest in selected:
-        sid = sid_of(guest)
+        sid = guest.sid
         if guest.vmid not in replicas or sid in handled or sid not in managed:
             continue
         if resources[sid].state in (IGNORED, DISABLED):
             continue
         guests = tuple(managed[other] for other in sorted(companions.get(sid, {sid})) if other in managed)
-        handled.update(map(sid_of, guests))
+        handled.update(guest.sid for guest in guests)
         nodes = ha.nodes.intersection(*(replicas[each.vmid] | {each.node} for each in guests if each.vmid in replicas))
         if 1 < len(nodes) < len(ha.nodes):
             yield guests, nodes

@@ -5,12 +5,17 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from parsers.guest_conf import GuestConf
+from parsers.guest_conf import GuestConf, GuestSnapshot
 from pvefleet.facts.guests.machine_states import is_onboot
 from pvefleet.facts.observation import Seen
 from pvefleet.model.maybe import Maybe
 from pvefleet.model.nodes.standing import Standing
 from pvefleet.model.replicas.volumes import split_properties
+
+
+def resource_id(kind: str, vmid: int) -> str:
+    """Return the HA resource ID of a guest, such as ``vm:100``."""
+    return f"{'vm' if kind == 'qemu' else 'ct'}:{vmid}"
 
 
 class GuestState(StrEnum):
@@ -66,6 +71,20 @@ class Guest:
     def known_name(self) -> str:
         """The guest's name for a message; empty if it has none, or if the name is unknown."""
         return self.name.or_else("")
+
+    @property
+    def sid(self) -> str:
+        """The ID that the guest has as an HA resource."""
+        return resource_id(self.type, self.vmid)
+
+    @property
+    def known_snapshots(self) -> tuple[GuestSnapshot, ...]:
+        """The guest's snapshots; none if its configuration was not read."""
+        return self.conf.snapshots if self.conf else ()
+
+    def known_snapshot(self, name: str) -> GuestSnapshot | None:
+        """Return the snapshot *name*, if the guest is known to have it."""
+        return next((snapshot for snapshot in self.known_snapshots if snapshot.name == name), None)
 
     @property
     def lock(self) -> Seen[str]:

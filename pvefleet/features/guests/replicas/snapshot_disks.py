@@ -23,7 +23,7 @@ def expected_snapshots(guest: Guest) -> set[str]:
     A backup or migration that is killed leaves its temporary snapshot behind.
     """
     temporary = () if guest.has_running_task.is_no and not guest.known_lock else ("__migration__", "vzdump")
-    return {"__base__", *temporary, *(snapshot.name for snapshot in (guest.conf.snapshots if guest.conf else ()))}
+    return {"__base__", *temporary, *(snapshot.name for snapshot in guest.known_snapshots)}
 
 
 @cached_per_facts

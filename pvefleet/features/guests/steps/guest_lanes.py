@@ -13,7 +13,7 @@ from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.guests.storages import shared_storages
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.guest import Guest, resource_id
 
 READS = frozenset({GUEST_MARKS, TASKS})
 """The sections that the checks of such steps read. They are polled often, so the set is small."""
@@ -41,6 +41,11 @@ class PlacedGuest:
     type: str
     node: str
     shared: tuple[str, ...] = ()
+
+    @property
+    def sid(self) -> str:
+        """The guest's HA resource ID."""
+        return resource_id(self.type, self.vmid)
 
     @property
     def label(self) -> str:

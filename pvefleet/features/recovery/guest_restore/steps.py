@@ -26,7 +26,6 @@ from pvefleet.features.guests.startup import Position, start_waves
 from pvefleet.features.guests.steps import gates, guest_lanes, guest_state, pending_imports, start_stop
 from pvefleet.features.guests.steps.guest_marks import is_not_locked_by_task
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
-from pvefleet.features.ha.rule_request import sid_of
 from pvefleet.features.recovery.guest_restore import checks, takeover
 from pvefleet.features.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.features.recovery.guest_restore.options import NAME, RestoreOptions
@@ -403,7 +402,7 @@ class _GuestSteps:
         gate = (partial(_requires_restore, restored=self._restored(), idle=self._idle()),)
 
         # The release keeps an HA state that has changed since the hold.
-        enable = Command(guest.node, ("ha-manager", "set", sid_of(guest.place), "--state", "started"), _STEP_TIMEOUT)
+        enable = Command(guest.node, ("ha-manager", "set", guest.place.sid, "--state", "started"), _STEP_TIMEOUT)
         return hold.release_step(
             guest.node,
             (guest.vmid,),
