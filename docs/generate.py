@@ -167,7 +167,7 @@ real names in a report. If an *acceptable* finding blocks a change, you can cont
 def findings() -> str:
     """Return the text of docs/findings.md."""
     parts = [_HEAD]
-    for kind in CATALOGUE:
+    for kind in sorted(CATALOGUE):
         accept = "acceptable" if kind.acceptable else "not acceptable"
         parts.append(f"\n## {kind.code}: {kind.name}\n\n{kind.severity.value}, {accept}\n\n")
         parts.append(f"{kind.meaning}\n\n*Fix:* {fix_text(kind.generic_fix, quote='`')}\n")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from types import ModuleType
 
-from pvefleet.core.findings import (
+from pvefleet.core.findings import (  # noqa: F401
     acme,
     agent,
     architecture,
@@ -69,61 +69,9 @@ def kinds_in(area: ModuleType) -> tuple[Kind, ...]:
     return tuple(kind for kind in vars(area).values() if isinstance(kind, Kind))
 
 
-_AREAS = (
-    node,
-    network,
-    quorum,
-    qdevice,
-    links,
-    config,
-    totem,
-    pmxcfs,
-    database,
-    health,
-    kernel,
-    runs,
-    agent,
-    certificates,
-    acme,
-    ha,
-    replication,
-    jobs,
-    guests,
-    guest_power,
-    guest_restore,
-    snapshots,
-    backups,
-    restore_points,
-    node_restore,
-    held_guests,
-    unexplained_data,
-    standby,
-    restore_tests,
-    evidence,
-    restart,
-    expected,
-    changes,
-    removal,
-    separation,
-    failover,
-    rescue,
-    drain,
-    site,
-    storage,
-    disks,
-    ceph,
-    drill,
-    emergency,
-    runbooks,
-    reboots,
-    boot,
-    preflight,
-    joining,
-    architecture,
-    output,
-)
+_AREAS = [area for area in globals().values() if isinstance(area, ModuleType)]
 CATALOGUE: tuple[Kind, ...] = tuple(kind for area in _AREAS for kind in kinds_in(area))
-"""Every kind of finding, by area."""
+"""Every kind of finding in the modules that are imported above."""
 
 _BY_CODE = {kind.code: kind for kind in CATALOGUE}
 
