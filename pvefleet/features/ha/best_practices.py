@@ -115,7 +115,7 @@ def _memory_findings(
     """
     all_online = all(lrm.member and ha.node_states.get(lrm.name, "online") == "online" for lrm in ha.lrms)
     free = {node.name: node.hardware.value.free for node in cluster.responding_nodes if node.hardware.or_none}
-    if not all_online or not free or (ha.manager and ha.manager.disarm):
+    if not all_online or not free or ha.known_disarm:
         return
     nodes, quorum = ha.available_nodes.or_else(frozenset()), quorum_row(cluster, members)
     votes = {peer.name: peer.votes for peer in members.peers}

@@ -23,8 +23,7 @@ def blocking_resources(view: HaModel) -> dict[str, str]:
     """
     if not view.quorate or manager_state(view) is not ManagerState.SILENT:
         return {}
-    master = view.manager.master_node if view.manager else None
-    if not any(node.name == master and node.member and not stopped_units(node, CRM) for node in view.lrms):
+    if not any(node.name == view.master and node.member and not stopped_units(node, CRM) for node in view.lrms):
         return {}
     return {
         sid: owner[0]

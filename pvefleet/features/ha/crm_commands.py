@@ -34,8 +34,7 @@ def crm_accepts_commands(cluster: Cluster) -> Verdict:
         return unmet("the CRM status (manager_status) could not be read")
     if view.manager.disarm:
         why = f"HA is {view.manager.disarm.state}, so HA commands would exit 0 but have no effect"
-        queue = view.files.commands.or_none if view.files else None
-        may_be_armed = queue is None or bool(queue.lines)
+        may_be_armed = view.command_queue is None or bool(view.command_queue.lines)
         return unmet(why) if may_be_armed else blocked(why)
     return (
         unmet("no CRM master is active, so HA commands would stay queued")
@@ -68,7 +67,7 @@ def is_resource_on_node(cluster: Cluster, *, sid: str, node: str) -> Verdict:
         return unmet(f"HA is still moving {sid} from {service.node} to {service.target}")
     if service.node == node:
         return MET
-    queue = view.files.commands.or_none if view.files else None
+    queue = view.command_queue
     status_written_at = (view.manager.timestamp if view.manager else None) or 0
     # The CRM rewrites the queue at the start of every cycle and its status at the end, usually in the same second.
     if queue is not None and queue.changed_at is not None and (queue.lines or status_written_at < queue.changed_at):

@@ -184,7 +184,7 @@ class ArmHa(Procedure[Premise]):
         services = systemd_services.service_stop_order(cluster) if services_stopped and not natively_disarmed else ()
         kept = keep_in_place.guests_to_keep(cluster) if natively_disarmed or services else ()
         ignored = keep_in_place.ignored_sids(kept)
-        queue = view.files.commands.or_none if services and view.files else None
+        queue = view.command_queue if services else None
         return Premise(
             ha_manager_node(cluster),
             view.has_resources,

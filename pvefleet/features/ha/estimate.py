@@ -52,8 +52,7 @@ def estimate_placement(
     load = NodeLoads(
         online, node_sizes, {sid: guest_size(guest) for sid, guest in guests.items()} if node_sizes else None
     )
-    master = view.manager.master_node if view.manager else None
-    if release_of(cluster, master or "") >= CRM_COUNTS_ALL_GUESTS_SINCE:
+    if release_of(cluster, view.master or "") >= CRM_COUNTS_ALL_GUESTS_SINCE:
         for sid, guest in guests.items():
             if guest.state is GuestState.RUNNING and sid not in view.services:
                 load.place(sid, guest.node)
@@ -144,7 +143,7 @@ def _changed_outcomes(
     cluster: Cluster, before: HaModel, after: HaModel
 ) -> Iterator[tuple[Guest, PredictedOutcome, Estimate]]:
     """Yield the guests that HA would move, or find no node for, because of the change."""
-    if not before.has_active_master or not before.available_nodes.is_read or (before.manager and before.manager.disarm):
+    if not before.has_active_master or not before.available_nodes.is_read or before.known_disarm:
         return
     current, changed = estimate_placement(cluster, before), estimate_placement(cluster, after)
     guests = {guest.sid: guest for guest in cluster.guests}

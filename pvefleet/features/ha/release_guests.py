@@ -57,7 +57,7 @@ def resources_in_error(cluster: Cluster, *, sids: Iterable[str]) -> tuple[Resour
     """Return those resources in *sids* that are in state ``error``."""
     view = cluster.ha
     resources = view.resources.or_else({})
-    managed = view.has_active_master and not (view.manager and view.manager.disarm)
+    managed = view.has_active_master and not view.known_disarm
     return tuple(
         ResourceInError(sid, _options_set(resources[sid]), managed)
         for sid in sids

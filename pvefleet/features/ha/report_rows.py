@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
 from parsers.ha_resources_cfg import HaResource
-from parsers.manager_status import ServiceStatus
+from parsers.manager_status import Disarm, ServiceStatus
 from pvefleet.features.ha.report import (
     Compliance,
     HaGroupRow,
@@ -94,7 +94,7 @@ def _display_state(view: HaModel, sid: str, resource: HaResource | None, service
     requested = requested_state_of(resource)
     if requested == "ignored":
         return "ignored"
-    if view.manager.disarm and view.manager.disarm.mode == "ignore" and view.manager.disarm.state == "disarmed":
+    if view.known_disarm == Disarm("ignore", "disarmed"):
         return "ignore"
     if guest_exists(view, sid) is False:
         return "not found"
@@ -208,10 +208,10 @@ def manager_row(view: HaModel) -> HaManagerRow:
     """Return the row for the CRM master."""
     files = view.files
     return HaManagerRow(
-        node=view.manager.master_node if view.manager else None,
+        node=view.master,
         state=manager_state(view),
         age_seconds=None if view.manager_age is None else round(view.manager_age, 1),
-        commands_waiting=len(files.commands.value.lines) if files and files.commands.or_none else None,
+        commands_waiting=len(view.command_queue.lines) if view.command_queue else None,
         shutdown_policy=files.options.shutdown_policy if files else None,
         scheduling=files.options.scheduling if files else None,
         seen_by=view.source_node,
@@ -252,7 +252,7 @@ def summarize_ha(view: HaModel, services: Sequence[HaServiceRow]) -> HaSummary:
     counts = Counter(row.state for row in services).most_common()
     return HaSummary(
         state=_ha_state(view),
-        disarm_mode=view.manager.disarm.mode if view.manager and view.manager.disarm else None,
+        disarm_mode=view.known_disarm.mode if view.known_disarm else None,
         manager=manager.node,
         manager_state=manager.state,
         manager_age_seconds=manager.age_seconds,

@@ -168,7 +168,7 @@ def ha_manager_node(cluster: Cluster) -> str:
         if cluster_health.is_pmxcfs_writable(cluster, node=node.name).met
     }
     newest = prefer_writable(cluster, [name for name, release in releases.items() if release == max(releases.values())])
-    master = cluster.ha.manager.master_node if cluster.ha.manager else None
+    master = cluster.ha.master
     return master if master in newest else next(iter(newest), "")
 
 

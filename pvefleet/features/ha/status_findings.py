@@ -62,8 +62,7 @@ def manager_findings(cluster: Cluster) -> Iterator[Finding]:
     is always quorate.
     """
     view, subject = cluster.ha, cluster.subject
-    master = view.manager.master_node if view.manager else None
-    queue = view.files.commands.or_none if view.files else None
+    master, queue = view.master, view.command_queue
     queued = [f"queued CRM command: {line}" for line in queue.lines] if queue else []
     has_managed_resources = any(resource.state != "ignored" for resource in view.resources.or_else({}).values())
     stopped = is_disarmed_by_stopping(view)
@@ -89,8 +88,7 @@ def manager_findings(cluster: Cluster) -> Iterator[Finding]:
             yield CRM_COMMANDS_NOT_PROCESSED.finding(
                 subject, f"the CRM has not processed its queue for {age:.0f} s", queued
             )
-    if view.manager and view.manager.disarm:
-        disarm = view.manager.disarm
+    if disarm := view.known_disarm:
         evidence = ["pve-ha-lrm and pve-ha-crm were stopped cleanly on every node", *queued] if stopped else []
         message = f"HA is {disarm.state} (resource mode: {disarm.mode})"
         yield HA_DISARMED.finding(subject, message, evidence, node=view.source_node)
@@ -102,7 +100,7 @@ def manager_findings(cluster: Cluster) -> Iterator[Finding]:
 def _nodes_with_booting_crm(cluster: Cluster, view: HaModel) -> list[str]:
     """Return the nodes whose boot explains that no CRM is the master: the old master, or else all members."""
     members = [lrm for lrm in view.lrms if lrm.member is not False]
-    candidates = [lrm for lrm in members if view.manager and lrm.name == view.manager.master_node] or members
+    candidates = [lrm for lrm in members if lrm.name == view.master] or members
     are_booting = all(_is_starting_after_boot(cluster, node, CRM, view.manager_age) for node in candidates)
     return [node.name for node in candidates] if are_booting and not blocking_resources(view) else []
 
@@ -307,7 +305,7 @@ def _fencing_findings(view: HaModel, waiting: Mapping[str, list[str]], fix: Fix)
 
 def _frozen_findings(view: HaModel, frozen: Mapping[str, list[str]]) -> Iterator[Finding]:
     """Yield a finding per node with frozen resources, unless a disarm or a stopping or unresponsive LRM explains it."""
-    if view.manager and view.manager.disarm:
+    if view.known_disarm:
         return
     lrms = {lrm.name: lrm for lrm in view.lrms}
     for node, sids in frozen.items():

@@ -47,8 +47,7 @@ def start_services_fix(cluster: Cluster, view: HaModel, node: HaNode) -> Fix:
 
     While HA is disarmed, the LRM is left to ``ha.arm``, which has pre-checks.
     """
-    is_disarmed = view.manager is not None and view.manager.disarm is not None
-    units = stopped_units(node, WATCHDOG_MUX, CRM, *(() if is_disarmed else (LRM,)))
+    units = stopped_units(node, WATCHDOG_MUX, CRM, *(() if view.known_disarm else (LRM,)))
     if not units or not is_pmxcfs_writable(cluster, node=node.name).met:
         return ()
     name, start = node.name, f"systemctl start {' '.join(units)}"

@@ -53,8 +53,7 @@ def all_support_disarm(cluster: Cluster) -> bool:
 
 def service_stop_order(cluster: Cluster) -> tuple[str, ...]:
     """Return the online nodes in the order in which their HA services are stopped: the master last."""
-    view = cluster.ha
-    master = view.manager.master_node if view.manager else None
+    master = cluster.ha.master
     return tuple(sorted(expected.online_nodes(cluster), key=lambda name: (name == master, name)))
 
 
@@ -88,7 +87,7 @@ def can_stop_ha_services(cluster: Cluster, *, offline: Collection[str] = ()) -> 
     would finish. The nodes in *offline* are skipped.
     """
     view = cluster.ha
-    queue = view.files.commands.or_none if view.files else None
+    queue = view.command_queue
     if queue is None:
         return unmet("the CRM command queue could not be read")
     if queue.lines:

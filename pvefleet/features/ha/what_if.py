@@ -248,5 +248,5 @@ def _estimate_notes(ha: HaModel, estimated: Estimate) -> Iterator[str]:
         (estimated.configured_scheduler, estimated.simulated_scheduler),
         f"HA uses the {estimated.configured_scheduler} scheduler; this estimate counts guests",
     )
-    if ha.manager and ha.manager.disarm:
+    if ha.known_disarm:
         yield "HA is disarmed and moves no guests until it is armed again"

@@ -43,7 +43,7 @@ class HaMove:
 
 def possible_moves(ha: HaModel) -> frozenset[HaMove]:
     """Return the migrations that HA may start now or later. HA starts none while it is disarmed."""
-    if ha.manager and ha.manager.disarm:
+    if ha.known_disarm:
         return frozenset()
     return moves_when_armed(ha)
 
@@ -132,8 +132,7 @@ def _is_balanced(ha: HaModel, sid: str) -> bool:
 
 def _queued_moves(ha: HaModel, constraints: PlacementConstraints) -> Iterator[HaMove]:
     """Yield the migrations in the CRM's queue, where they wait while its service is stopped."""
-    queue = ha.files.commands.or_none if ha.files else None
-    for line in queue.lines if queue else ():
+    for line in ha.command_queue.lines if ha.command_queue else ():
         verb, *arguments = line.split() or [""]
         if verb not in ("migrate", "relocate") or len(arguments) != 2:
             continue

@@ -14,7 +14,7 @@ from parsers.manager_status import Disarm, ManagerStatus, ServiceStatus
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.services import HA_DAEMONS
 from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.facts.pve.ha import HA, HaFiles, Watchdog
+from pvefleet.facts.pve.ha import HA, CrmCommands, HaFiles, Watchdog
 from pvefleet.model.authority import nodes_by_authority
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.guests.ownership import GuestList, reported_guests
@@ -106,6 +106,21 @@ class HaModel:
         return Seen.derived("the status of the CRM", self.manager)
 
     @property
+    def master(self) -> str | None:
+        """The node of the current or most recent CRM master; None if there has been none, or if that is unknown."""
+        return self.manager.master_node if self.manager else None
+
+    @property
+    def known_disarm(self) -> Disarm | None:
+        """The mode and progress of a disarm; None unless HA is known to be disarmed or disarming."""
+        return self.manager.disarm if self.manager else None
+
+    @property
+    def command_queue(self) -> CrmCommands | None:
+        """The commands that the CRM has not processed yet; None if the queue was not read."""
+        return self.files.commands.or_none if self.files else None
+
+    @property
     def nodes(self) -> frozenset[str]:
         """The cluster's nodes: those in the manager status or, if it lists none, all known nodes."""
         return frozenset(self.node_states) or frozenset(lrm.name for lrm in self.lrms)
@@ -146,7 +161,7 @@ class HaModel:
     @property
     def master_uses_rules(self) -> bool | None:
         """Whether the CRM applies rules, judged by the master's version or else by the version that all nodes share."""
-        major = self.major_versions.get(self.manager.master_node or "") if self.manager else None
+        major = self.major_versions.get(self.master or "")
         if major is None and len(set(self.major_versions.values())) == 1:
             major = next(iter(self.major_versions.values()))
         return None if major is None else major >= FIRST_VERSION_WITH_RULES
@@ -338,7 +353,7 @@ def is_natively_disarmed(view: HaModel) -> bool:
 
 def is_disarmed_by_stopping(view: HaModel) -> bool:
     """Return whether HA was disarmed by stopping its services. Their outdated status is then not a fault."""
-    disarm = view.manager.disarm if view.manager else None
+    disarm = view.known_disarm
     return disarm is not None and disarm.state == "disarmed" and not is_natively_disarmed(view)
 
 
