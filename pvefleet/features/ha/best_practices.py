@@ -30,7 +30,6 @@ from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.ha.rule_conflicts import abbreviate_names
 from pvefleet.model.ha.rules import allowed_nodes_by_sid
 from pvefleet.model.ha.state import HaModel, is_wanted_by_ha
-from pvefleet.model.membership import Membership
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.quorum.state import quorum_row
 from pvefleet.model.replicas.volumes import local_disks
@@ -65,20 +64,17 @@ class _StartedResource:
         return *self.needs.node_bound, *unreplicated, *self.needs.devices
 
 
-def best_practice_findings(
-    cluster: Cluster, members: Membership, *, reported: Collection[int] = ()
-) -> Iterator[Finding]:
+def best_practice_findings(cluster: Cluster, *, reported: Collection[int] = ()) -> Iterator[Finding]:
     """Yield findings for anything that would prevent a recovery after a node failure.
 
     Requires HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM; data that was not read is not judged. Guests are
     checked only if HA keeps them running. *reported* contains the IDs of guests that the caller has already reported
     as unable to leave their node.
     """
-    ha = cluster.ha
-    yield from watchdog_findings(ha)
-    protected = tuple(_started_resources(cluster, ha))
+    yield from watchdog_findings(cluster.ha)
+    protected = tuple(_started_resources(cluster))
     if protected:
-        yield from _memory_findings(cluster, members, ha, protected)
+        yield from _memory_findings(cluster, protected)
         yield from _pinned_guest_findings(
             cluster, [resource for resource in protected if resource.guest.vmid not in reported]
         )
@@ -89,30 +85,28 @@ def best_practice_findings(
             yield from unread_source_findings(node, polled(node.hardware, node.storage_states, node.device_mappings))
 
 
-def _started_resources(cluster: Cluster, ha: HaModel) -> Iterator[_StartedResource]:
-    storages = cluster.storages.or_none
+def _started_resources(cluster: Cluster) -> Iterator[_StartedResource]:
+    ha, storages = cluster.ha, cluster.storages.or_none
     if not ha.resources.or_none or storages is None:
         return
     nodes = frozenset(node for node in ha.nodes if ha.node_states.get(node) != "gone")
     allowed = allowed_nodes_by_sid(ha)
     for guest in cluster.guests:
-        sid = guest.sid
-        resource = ha.resources.value.get(sid)
+        resource = ha.resources.value.get(guest.sid)
         if resource is None or not is_wanted_by_ha(resource) or guest.conf is None or guest.outside:
             continue
         requirements = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
-        other_nodes = (allowed.get(sid, nodes) & nodes) - {guest.node}
+        other_nodes = (allowed.get(guest.sid, nodes) & nodes) - {guest.node}
         is_replicated = any(job.remove_job is None for job in cluster.replication.jobs_of(guest.vmid))
-        yield _StartedResource(sid, guest, requirements, other_nodes, is_replicated)
+        yield _StartedResource(guest.sid, guest, requirements, other_nodes, is_replicated)
 
 
-def _memory_findings(
-    cluster: Cluster, members: Membership, ha: HaModel, protected: Sequence[_StartedResource]
-) -> Iterator[Finding]:
+def _memory_findings(cluster: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield a finding for each node that lacks the memory for what HA would recover there, as ``ha.what-if`` does.
 
     The check is skipped if a node is offline or in maintenance, or if HA is disarmed. These have their own findings.
     """
+    ha, members = cluster.ha, cluster.membership
     all_online = all(lrm.member and ha.node_states.get(lrm.name, "online") == "online" for lrm in ha.lrms)
     free = {node.name: node.hardware.value.free for node in cluster.responding_nodes if node.hardware.or_none}
     if not all_online or not free or ha.known_disarm:

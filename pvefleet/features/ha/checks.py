@@ -22,7 +22,6 @@ from pvefleet.features.ha.suspended_rules import suspended_rule_findings
 from pvefleet.features.reporting.fields import CommonFields, common_fields, sort_by_severity
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_kinds import RuleKind
-from pvefleet.model.membership import Membership
 from pvefleet.model.nodes.health import node_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 from pvefleet.model.nodes.write_failures import write_failure_findings
@@ -31,14 +30,14 @@ from pvefleet.model.quorum.state import corosync_findings, quorum_findings, quor
 
 def ha_report(cluster: Cluster) -> HaReport:
     """Return the report of ``ha.status``. Requires the HA section, and HA_HISTORY for the last failover."""
-    view, members = cluster.ha, cluster.membership
+    view = cluster.ha
     judged = evaluate_rules(view)
-    services = service_rows(cluster, view, judged)
-    findings = [*_underlying_findings(cluster), *_all_ha_findings(cluster, members, judged, services)]
+    services = service_rows(cluster, judged)
+    findings = [*_underlying_findings(cluster), *_all_ha_findings(cluster, judged, services)]
     last, journal_nodes = _last_failover(cluster)
     return HaReport(
         **common_fields(cluster, findings),
-        quorum=quorum_row(cluster, members),
+        quorum=quorum_row(cluster, cluster.membership),
         summary=summarize_ha(view, services),
         manager=manager_row(view),
         last_failover=last,
@@ -73,38 +72,34 @@ def _placement_report(
     cluster: Cluster, judged: Sequence[RuleEvaluation]
 ) -> tuple[CommonFields, tuple[HaServiceRow, ...]]:
     """Return the common fields of a report on these rules or groups, and the resources to which they apply."""
-    services = tuple(row for row in service_rows(cluster, cluster.ha, judged) if row.placements)
-    findings = [*_underlying_findings(cluster), *_rule_and_file_findings(cluster, cluster.membership, judged)]
+    services = tuple(row for row in service_rows(cluster, judged) if row.placements)
+    findings = [*_underlying_findings(cluster), *_rule_and_file_findings(cluster, judged)]
     return common_fields(cluster, findings), services
 
 
 def ha_summary(cluster: Cluster) -> HaSummary:
     """Return the one-line summary of HA for a cluster-wide report."""
-    view = cluster.ha
-    return summarize_ha(view, service_rows(cluster, view, evaluate_rules(view)))
+    return summarize_ha(cluster.ha, service_rows(cluster, evaluate_rules(cluster.ha)))
 
 
-def ha_findings(cluster: Cluster, members: Membership) -> tuple[Finding, ...]:
+def ha_findings(cluster: Cluster) -> tuple[Finding, ...]:
     """Return only the findings about HA, for a report that already has those about nodes, quorum and pmxcfs."""
-    view = cluster.ha
-    judged = evaluate_rules(view)
-    return sort_by_severity(_all_ha_findings(cluster, members, judged, service_rows(cluster, view, judged)))
+    judged = evaluate_rules(cluster.ha)
+    return sort_by_severity(_all_ha_findings(cluster, judged, service_rows(cluster, judged)))
 
 
 def _all_ha_findings(
-    cluster: Cluster, members: Membership, judged: Sequence[RuleEvaluation], services: Sequence[HaServiceRow]
+    cluster: Cluster, judged: Sequence[RuleEvaluation], services: Sequence[HaServiceRow]
 ) -> Iterator[Finding]:
     yield from manager_findings(cluster)
     yield from lrm_findings(cluster, cluster.ha)
     yield from resource_findings(cluster, judged, services)
     yield from migration_loop_findings(cluster)
-    yield from _rule_and_file_findings(cluster, members, judged)
+    yield from _rule_and_file_findings(cluster, judged)
 
 
-def _rule_and_file_findings(
-    cluster: Cluster, members: Membership, judged: Sequence[RuleEvaluation]
-) -> Iterator[Finding]:
-    yield from rule_findings(cluster.ha, judged, members)
+def _rule_and_file_findings(cluster: Cluster, judged: Sequence[RuleEvaluation]) -> Iterator[Finding]:
+    yield from rule_findings(cluster.ha, judged, cluster.membership)
     yield from suspended_rule_findings(cluster)
     yield from group_findings(cluster.ha, cluster.subject)
     yield from ha_file_findings(cluster)

@@ -180,7 +180,7 @@ class ArmHa(Procedure[Premise]):
     def premise(self, cluster: Cluster) -> Premise:
         view = _require_ha_model(cluster)
         natively_disarmed = is_natively_disarmed(view)
-        services_stopped = _are_services_stopped(cluster, view)
+        services_stopped = _are_services_stopped(cluster)
         services = systemd_services.service_stop_order(cluster) if services_stopped and not natively_disarmed else ()
         kept = keep_in_place.guests_to_keep(cluster) if natively_disarmed or services else ()
         ignored = keep_in_place.ignored_sids(kept)
@@ -189,10 +189,10 @@ class ArmHa(Procedure[Premise]):
             ha_manager_node(cluster),
             view.has_resources,
             disarmed=natively_disarmed or bool(services),
-            frozen=disarm_steps.frozen_on_offline_nodes(cluster, view),
+            frozen=disarm_steps.frozen_on_offline_nodes(cluster),
             service_nodes=services,
             waiting=queue.lines if queue else (),
-            promises=tuple(promise for promise in _pending_changes(cluster, view) if promise.sid not in ignored),
+            promises=tuple(promise for promise in _pending_changes(cluster) if promise.sid not in ignored),
             kept=kept,
             stay_stopped=keep_stopped.ignored_resources_that_would_start(cluster),
         )
@@ -238,24 +238,23 @@ class ArmHa(Procedure[Premise]):
             yield Lane((*keep, *arming, *guest_state.verification_step(premise.promises)))
 
 
-def _are_services_stopped(cluster: Cluster, view: HaModel) -> bool:
-    return bool(systemd_services.nodes_with_stopped_lrm(cluster, view)) or saved_states.has_saved_states(view)
+def _are_services_stopped(cluster: Cluster) -> bool:
+    return bool(systemd_services.nodes_with_stopped_lrm(cluster)) or saved_states.has_saved_states(cluster.ha)
 
 
 def _arming_starts_guests(cluster: Cluster) -> bool:
     """Return whether HA is disarmed, and would start a guest that is not known to be running."""
-    view = cluster.ha
-    if not (is_natively_disarmed(view) or _are_services_stopped(cluster, view)):
+    if not (is_natively_disarmed(cluster.ha) or _are_services_stopped(cluster)):
         return False
     vmids = started_by_armed_ha(cluster)
     guests = (guest for guest in cluster.guests if guest.vmid in vmids)
     return not all(cluster.is_running(guest.vmid, on=guest.node).is_yes for guest in guests)
 
 
-def _pending_changes(cluster: Cluster, view: HaModel) -> Iterator[GuestPromise]:
+def _pending_changes(cluster: Cluster) -> Iterator[GuestPromise]:
     """Yield the requested state of each HA resource that is known to differ from it. HA skips resources in error."""
     for present in guest_state.promise_unchanged(cluster.guests):
-        resource, service = view.resources.value.get(present.sid), view.services.get(present.sid)
+        resource, service = cluster.ha.resources.value.get(present.sid), cluster.ha.services.get(present.sid)
         if resource is None or resource.state == IGNORED or (service and service.state == "error"):
             continue
         if (settings_of(resource).state == STARTED) != present.running:

@@ -245,7 +245,7 @@ def are_resources_protected(cluster: Cluster) -> Verdict:
     for a guest that need not run.
     """
     view = cluster.ha
-    on_offline_nodes = frozen_on_offline_nodes(cluster, view)
+    on_offline_nodes = frozen_on_offline_nodes(cluster)
     in_maintenance = {lrm.name for lrm in view.lrms if lrm.status and lrm.status.mode == "maintenance"}
     for sid, service in view.services.items():
         if service.state != "freeze" or sid in on_offline_nodes:
@@ -262,9 +262,7 @@ def are_resources_protected(cluster: Cluster) -> Verdict:
     return unmet(f"the watchdog on {unarmed} is not armed yet") if unarmed else MET
 
 
-def frozen_on_offline_nodes(cluster: Cluster, view: HaModel) -> tuple[str, ...]:
+def frozen_on_offline_nodes(cluster: Cluster) -> tuple[str, ...]:
     """Return the frozen resources on offline nodes. HA does not recover them, whether it is armed or not."""
-    offline = expected.offline_nodes(cluster)
-    return tuple(
-        service.sid for service in view.services.values() if service.state == "freeze" and service.node in offline
-    )
+    offline, services = expected.offline_nodes(cluster), cluster.ha.services.values()
+    return tuple(service.sid for service in services if service.state == "freeze" and service.node in offline)

@@ -132,7 +132,7 @@ class _WriteGroup(_ManageGroup):
         return requested_group(cluster, self.request, before)
 
     def _requested_members(self, cluster: Cluster, members: Collection[str]) -> Collection[str]:
-        return requested_members(cluster, cluster.ha, self.request, members)
+        return requested_members(cluster, self.request, members)
 
 
 @dataclass(frozen=True, slots=True)

@@ -230,7 +230,7 @@ class _WriteRule(_ManageRule):
         return self.request.comment or ""
 
     def _requested(self, cluster: Cluster, before: RuleSettings | None) -> RuleSettings:
-        return requested_rule(cluster, cluster.ha, self.rule, self.request, before)
+        return requested_rule(cluster, self.rule, self.request, before)
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         yield from _ManageRule.findings(self, cluster)

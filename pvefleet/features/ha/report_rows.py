@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
 from parsers.ha_resources_cfg import HaResource
 from parsers.manager_status import Disarm, ServiceStatus
+from pvefleet.core.grouping import grouped
 from pvefleet.features.ha.report import (
     Compliance,
     HaGroupRow,
@@ -31,15 +32,13 @@ _INACTIVE_STATES = frozenset({"stopped", "freeze", "error", "request_start"})
 _TYPES = {"vm": "qemu", "ct": "lxc"}
 
 
-def service_rows(cluster: Cluster, view: HaModel, evaluations: Sequence[RuleEvaluation]) -> tuple[HaServiceRow, ...]:
+def service_rows(cluster: Cluster, evaluations: Sequence[RuleEvaluation]) -> tuple[HaServiceRow, ...]:
     """Return a row for each resource that is configured or still in the manager status, sorted by VMID."""
-    placements: dict[str, list[Placement]] = defaultdict(list)
-    for evaluation in evaluations:
-        for sid, placement in evaluation.guests.items():
-            placements[sid].append(placement)
+    view = cluster.ha
+    placements = grouped(entry for evaluation in evaluations for entry in evaluation.guests.items())
     moving = cluster.answers(lambda node: node.outgoing_migrations)
     sids = sorted({*view.resources.or_else({}), *view.services}, key=lambda sid: (_vmid(sid) or 0, sid))
-    return tuple(_service_row(view, sid, tuple(placements[sid]), moving) for sid in sids)
+    return tuple(_service_row(view, sid, tuple(placements.get(sid, ())), moving) for sid in sids)
 
 
 def _vmid(sid: str) -> int | None:

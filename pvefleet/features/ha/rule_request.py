@@ -21,7 +21,6 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.ha.rule_kinds import RuleKind
 from pvefleet.model.ha.rules import all_constraints
-from pvefleet.model.ha.state import HaModel
 from pvefleet.model.nodes.releases import NEGATIVE_RULES_SINCE, pve_release
 
 
@@ -59,10 +58,10 @@ def not_an_ha_resource(vmid: int) -> UsageError:
     )
 
 
-def select_ha_resources(cluster: Cluster, view: HaModel, selector_text: str) -> tuple[str, ...]:
+def select_ha_resources(cluster: Cluster, selector_text: str) -> tuple[str, ...]:
     """Return the IDs of the HA resources that a selector matches. A guest given by VMID or name must be one."""
     selector = parse(selector_text)
-    chosen, managed = match_guests(cluster, selector).guests, view.resources.or_none
+    chosen, managed = match_guests(cluster, selector).guests, cluster.ha.resources.or_none
     if managed is None or not chosen:
         raise Refused("the guest list or the HA resource configuration could not be read")
     outside = [guest for guest in chosen if guest.sid not in managed]
@@ -82,15 +81,13 @@ def _is_named_explicitly(guest: Guest, selector: Selector) -> bool:
     )
 
 
-def requested_rule(
-    cluster: Cluster, view: HaModel, name: str, request: RuleRequest, before: RuleSettings | None
-) -> RuleSettings:
+def requested_rule(cluster: Cluster, name: str, request: RuleRequest, before: RuleSettings | None) -> RuleSettings:
     """Return the settings of a rule after applying *request* to *before*, which is None for a new rule."""
     if before is None:
         kind = RuleKind.RESOURCE_AFFINITY if request.affinity else RuleKind.NODE_AFFINITY
         before = RuleSettings(kind, (), ())
     _require_matching_type(name, request, before)
-    settings = replace(before, guests=_members(cluster, view, request, before))
+    settings = replace(before, guests=_members(cluster, request, before))
     if not settings.guests:
         hint = pvefleet_step("remove the rule instead", TaskCall("ha.remove-rule", name))
         raise UsageError(f"HA rule {name} would have no resources left", hint=hint)
@@ -98,7 +95,7 @@ def requested_rule(
     if not (request.prefer or request.avoid):
         return settings.with_options(options | {"affinity": request.affinity or None})
     negative = bool(request.avoid) and _all_support_negative_rules(cluster)
-    resource_rules = (rule for rule in all_constraints(view) if rule.kind is RuleKind.RESOURCE_AFFINITY)
+    resource_rules = (rule for rule in all_constraints(cluster.ha) if rule.kind is RuleKind.RESOURCE_AFFINITY)
     in_resource_rules = {sid for rule in resource_rules if not rule.disabled for sid in rule.resources}
     equal_priority = not in_resource_rules.isdisjoint(settings.guests)
     nodes = requested_nodes(cluster, request, equal_priority=equal_priority, negative=negative)
@@ -126,18 +123,18 @@ def _require_matching_type(name: str, request: RuleRequest, rule: RuleSettings) 
         raise UsageError(message, hint="create a separate resource affinity rule")
 
 
-def _members(cluster: Cluster, view: HaModel, request: RuleRequest, before: RuleSettings) -> tuple[str, ...]:
+def _members(cluster: Cluster, request: RuleRequest, before: RuleSettings) -> tuple[str, ...]:
     """Return the rule's new resources. If they change, non-HA guests are dropped, because ha-manager rejects them."""
-    sids = requested_members(cluster, view, request, before.guests)
+    sids = requested_members(cluster, request, before.guests)
     if sids == set(before.guests):
         return before.guests
-    return tuple(sorted(sids.intersection(view.resources.value)))
+    return tuple(sorted(sids.intersection(cluster.ha.resources.value)))
 
 
-def requested_members(cluster: Cluster, view: HaModel, request: RuleRequest, before: Collection[str]) -> set[str]:
+def requested_members(cluster: Cluster, request: RuleRequest, before: Collection[str]) -> set[str]:
     """Return the resources of a rule or group after applying *request* to the current ones in *before*."""
-    sids = set(select_ha_resources(cluster, view, request.guests) if request.guests else before)
-    sids.update(select_ha_resources(cluster, view, request.add_guests) if request.add_guests else ())
+    sids = set(select_ha_resources(cluster, request.guests) if request.guests else before)
+    sids.update(select_ha_resources(cluster, request.add_guests) if request.add_guests else ())
     return sids.difference(
         [guest.sid for guest in match_guests(cluster, parse(request.drop_guests)).guests] if request.drop_guests else ()
     )

@@ -40,9 +40,8 @@ def ha_status(fleet: Fleet, text: str = ALL_GUESTS) -> HaReport:
 
 def ha_status_report(cluster: Cluster) -> HaReport:
     """Build the report of ``ha.status`` from *cluster*, including the best-practice findings."""
-    report, members = ha_report(cluster), cluster.membership
-    ha = cluster.ha
+    report, ha = ha_report(cluster), cluster.ha
     cover = coverage_findings(cluster.replication, ha, allowed_nodes_by_sid(ha), cluster.subject)
     about_disks = [finding for finding in cover if finding.code in (HA_NODE_WITHOUT_REPLICA, SHARING_NOT_CHECKED)]
-    findings = [*report.findings, *stopped_ha_guest_findings(cluster), *best_practice_findings(cluster, members)]
+    findings = [*report.findings, *stopped_ha_guest_findings(cluster), *best_practice_findings(cluster)]
     return replace(report, **common_fields(cluster, [*findings, *about_disks]))

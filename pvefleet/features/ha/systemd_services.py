@@ -13,7 +13,7 @@ from collections.abc import Collection, Sequence
 from pvefleet.engine.commands import Command
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.ha.state import HaModel, is_lrm_cleanly_stopped
+from pvefleet.model.ha.state import is_lrm_cleanly_stopped
 from pvefleet.model.nodes.releases import lacks_disarm_command
 from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.services import ServiceState
@@ -74,10 +74,10 @@ def start_commands(nodes: Sequence[str]) -> tuple[Command, ...]:
     return tuple(Command(node, ("systemctl", "enable", "--now", unit), _COMMAND_TIMEOUT) for unit, node in units)
 
 
-def nodes_with_stopped_lrm(cluster: Cluster, view: HaModel) -> tuple[str, ...]:
+def nodes_with_stopped_lrm(cluster: Cluster) -> tuple[str, ...]:
     """Return the online nodes whose LRM was stopped cleanly."""
     online = expected.online_nodes(cluster)
-    return tuple(lrm.name for lrm in view.lrms if lrm.name in online and is_lrm_cleanly_stopped(lrm))
+    return tuple(lrm.name for lrm in cluster.ha.lrms if lrm.name in online and is_lrm_cleanly_stopped(lrm))
 
 
 def can_stop_ha_services(cluster: Cluster, *, offline: Collection[str] = ()) -> Verdict:
@@ -96,7 +96,7 @@ def can_stop_ha_services(cluster: Cluster, *, offline: Collection[str] = ()) -> 
     unknown = next((lrm.name for lrm in lrms if lrm.units is None), None)
     if unknown:
         return unmet(_unknown_state_message(unknown))
-    stopped_lrms = set(nodes_with_stopped_lrm(cluster, view))
+    stopped_lrms = set(nodes_with_stopped_lrm(cluster))
     if not stopped_lrms:
         return cluster_health.is_ha_settled(cluster, except_nodes=offline)
     running_lrms = [lrm for lrm in lrms if lrm.name not in stopped_lrms]

@@ -61,7 +61,6 @@ def simulate_scenario(
 
     Without *forecast_failover*, the guests that HA does not move are listed, but not judged.
     """
-    members = cluster.membership
     current = simulated = ha_model_for_forecast(cluster)
     if cluster.responding_nodes and (not current.resources.is_read or not current.available_nodes.is_read):
         require_read(cluster, "ha.files", "quorum", "members")
@@ -70,13 +69,13 @@ def simulate_scenario(
         frozenset(map(cluster.names.in_inventory, resolve_node_names(cluster, names)))
         for names in (scenario.lost, scenario.drained)
     )
-    findings = [*unreachable_node_findings(cluster, members)]
+    findings = [*unreachable_node_findings(cluster, cluster.membership)]
     rule = ""
     if scenario.rule:
         require_support(current, scenario.rule, group=False)
         if scenario.rule in configured_settings(current, group=False):
             raise UsageError(f"HA rule {scenario.rule} already exists", hint="choose another name for --add-rule")
-        settings = requested_rule(cluster, current, scenario.rule, scenario.rule_request, None)
+        settings = requested_rule(cluster, scenario.rule, scenario.rule_request, None)
         rule, simulated = describe_rule(settings), with_rules(cluster, current, {scenario.rule: settings})
         findings += conflict_findings(current, simulated, scenario.rule)
     estimated = estimate.estimate_placement(cluster, simulated, lost=lost, drained=drained)

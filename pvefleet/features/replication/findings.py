@@ -44,7 +44,6 @@ from pvefleet.features.replication.rows import try_parse_schedule, why_job_canno
 from pvefleet.features.replication.schedule_description import never_occurs, schedule_pitfalls
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.membership import Membership
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.replicas.jobs import JobPlace, ReplicationView, effective_target, schedule_of
 
@@ -98,17 +97,17 @@ _KEEP_DISABLED = (
 )
 
 
-def file_findings(cluster: Cluster, members: Membership, view: ReplicationView) -> Iterator[Finding]:
+def file_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding if replication.cfg could not be read, or if its copies differ within a partition."""
     readings = [
         (node.name, node.replication_jobs) for node in cluster.responding_nodes if node.replication_jobs.was_polled
     ]
-    if readings and view.file is None:
+    if readings and cluster.replication.file is None:
         evidence = [f"{name}: {jobs.problem.message}" for name, jobs in readings if jobs.problem]
         yield JOBS_UNKNOWN.finding(
             cluster.subject, "replication.cfg could not be read on any node", evidence, node=readings[0][0]
         )
-    for partition in members.partitions:
+    for partition in cluster.membership.partitions:
         digests: dict[str, dict[str, str]] = defaultdict(dict)
         for name, jobs in readings:
             if name in partition.viewers and jobs.is_read:

@@ -18,11 +18,10 @@ _SHOWN_IN_TABLE = frozenset({JOB_BEING_REMOVED, JOB_DISABLED, JOB_REMOVAL_STUCK}
 
 def replication_list(cluster: Cluster) -> ReplicationListReport:
     """Build the ``replication.list`` report: the configured jobs, and problems with their configuration."""
-    members = cluster.membership
     view = cluster.replication
-    config_findings = [*file_findings(cluster, members, view), *configuration_findings(view)]
+    config_findings = [*file_findings(cluster), *configuration_findings(view)]
     findings = [
-        *unreachable_node_findings(cluster, members),
+        *unreachable_node_findings(cluster, cluster.membership),
         *(finding for finding in config_findings if finding.code not in _SHOWN_IN_TABLE),
     ]
     jobs = []

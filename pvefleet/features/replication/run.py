@@ -39,7 +39,6 @@ from pvefleet.features.replication.steps import COMMAND_TIMEOUT
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import JobPlace, ReplicationView, effective_target
-from pvefleet.model.services import service_state
 from pvefleet.model.verdict import Check
 
 _SCHEDULER = "pvescheduler"
@@ -122,7 +121,7 @@ class RunJob(Procedure[RunJobPremise]):
 
 def _scheduler_findings(cluster: Cluster, place: JobPlace) -> Iterator[Finding]:
     """Yield a finding if the scheduler is known to be stopped. ``pvesr schedule-now`` would succeed without effect."""
-    state = service_state(cluster.node(place.owner), _SCHEDULER).or_none
+    state = cluster.node(place.owner).service(_SCHEDULER).or_none
     if state and not state.is_up:
         message = f"replication job {place.job} cannot run: {_SCHEDULER} is not running on {place.owner}"
         start = native_step(

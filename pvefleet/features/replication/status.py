@@ -31,7 +31,6 @@ from pvefleet.features.reporting.fields import common_fields, sort_by_severity
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.ha.rules import allowed_nodes_by_sid
-from pvefleet.model.membership import Membership
 from pvefleet.model.nodes.black_box import last_seen_findings
 from pvefleet.model.nodes.health import node_findings
 from pvefleet.model.nodes.reinstalled import reinstalled_nodes
@@ -59,9 +58,7 @@ def replication_summary(cluster: Cluster) -> ReplicationSummary:
     return _summary(view, job_rows(view))
 
 
-def replication_findings(
-    cluster: Cluster, members: Membership, *, rpo_seconds: float | None = None
-) -> tuple[Finding, ...]:
+def replication_findings(cluster: Cluster, *, rpo_seconds: float | None = None) -> tuple[Finding, ...]:
     """Return the replication findings for ``cluster.status`` and ``cluster.check``.
 
     Consequences of a node or pmxcfs being down are omitted, because those reports show the cause. So are findings that
@@ -70,7 +67,7 @@ def replication_findings(
     the age is not checked.
     """
     view = cluster.replication
-    findings = _findings(cluster, members, view, job_rows(view), rpo_seconds)
+    findings = _findings(cluster, view, job_rows(view), rpo_seconds)
     explained = set(_CONSEQUENCES)
     if all(seen.kind is ProblemKind.SKIPPED for node in cluster.nodes for seen in polled(node.replication_jobs)):
         explained.add(JOBS_UNKNOWN)
@@ -110,10 +107,9 @@ def replication_report(
     from pvefleet.features.guests.listing import match_guests
     from pvefleet.features.guests.selector import ALL_GUESTS
 
-    members = cluster.membership
     view = cluster.replication
     rows = job_rows(view)
-    findings = _cluster_findings(cluster, members)
+    findings = _cluster_findings(cluster)
     wanted = None
     if selector is not None and (selector.text != ALL_GUESTS or on):
         chosen = match_guests(cluster, selector, on)
@@ -125,7 +121,7 @@ def replication_report(
             configs = {vmid: conf for vmid, conf in view.configs.items() if vmid in wanted}
             view = replace(view, jobs=jobs, configs=configs)
             rows = tuple(row for row in rows if row.guest in wanted)
-    findings += _findings(cluster, members, view, rows, rpo_seconds, wanted)
+    findings += _findings(cluster, view, rows, rpo_seconds, wanted)
     return ReplicationReport(
         **common_fields(cluster, (*findings, *last_seen_findings(cluster))),
         summary=_summary(view, rows),
@@ -133,11 +129,11 @@ def replication_report(
     )
 
 
-def _cluster_findings(cluster: Cluster, members: Membership) -> list[Finding]:
+def _cluster_findings(cluster: Cluster) -> list[Finding]:
     """Return the findings about nodes, quorum and clocks that are needed to understand the replication findings."""
     findings = [
-        *quorum_findings(cluster, members),
-        *unreachable_node_findings(cluster, members),
+        *quorum_findings(cluster, cluster.membership),
+        *unreachable_node_findings(cluster, cluster.membership),
         *corosync_findings(cluster),
         *node_findings(cluster),
     ]
@@ -146,7 +142,6 @@ def _cluster_findings(cluster: Cluster, members: Membership) -> list[Finding]:
 
 def _findings(
     cluster: Cluster,
-    members: Membership,
     view: ReplicationView,
     rows: Sequence[JobRow],
     rpo_seconds: float | None,
@@ -164,7 +159,7 @@ def _findings(
     about_jobs = tuple(_with_rescue_advice(cluster, view, about_jobs, unsalvaged))
     return sort_by_severity(
         [
-            *file_findings(cluster, members, view),
+            *file_findings(cluster),
             *source_findings(cluster),
             *power_on,
             *unsalvaged.values(),

@@ -71,7 +71,7 @@ def all_checks(
         ),
         HealthCheck(release_findings),
         HealthCheck(_guest_findings, optional=guests),
-        HealthCheck(lambda cluster: best_practice_findings(cluster, cluster.membership), optional=(*guests, ROOM)),
+        HealthCheck(best_practice_findings, optional=(*guests, ROOM)),
         HealthCheck(ceph_health.noout_findings, optional=(CEPH,)),
         HealthCheck(ceph_faults.fault_findings, optional=(CEPH,)),
         *host_health_checks.NETWORK_CHECKS,

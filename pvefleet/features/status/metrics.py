@@ -124,7 +124,7 @@ def _ha_samples(cluster: Cluster) -> Iterator[_Sample]:
     if not cluster.was_polled(lambda node: node.ha_files):
         return
     model = cluster.ha
-    resources = service_rows(cluster, model, ())
+    resources = service_rows(cluster, ())
     summary = summarize_ha(model, resources)
     yield _Sample("ha_state", 1, state=summary.state)
     yield _Sample("ha_manager_state", 1, state=summary.manager_state)

@@ -146,10 +146,10 @@ def status_findings(
     add(daemon_findings)
     add(stalled_daemon_findings, source=storage_facts or cluster)
     if cluster.was_polled(lambda node: node.ha_files):
-        add(lambda _: ha_findings(cluster, members), stopped_ha_guest_findings)
+        add(ha_findings, stopped_ha_guest_findings)
     add(failback_findings)
     if cluster.was_polled(lambda node: node.replication_jobs):
-        add(lambda _: replication_findings(cluster, members, rpo_seconds=rpo_seconds))
+        add(lambda _: replication_findings(cluster, rpo_seconds=rpo_seconds))
     add(stale_lock_findings)
     add(lambda _: (with_thin_pool_as_cause(cluster, finding) for finding in real_state_findings(cluster)))
     add(endangered_guest_findings)

@@ -114,7 +114,7 @@ def _all(cluster: Cluster, plan: HaPlan, failure_findings: Sequence[Finding]) ->
     # The replicas are checked below, with the rules that the wizard adds.
     yield from (finding for finding in of_new_guests if finding.code != HA_NODE_WITHOUT_REPLICA)
     reported = {int(finding.subject) for finding in of_new_guests if finding.code == GUEST_BOUND_TO_ITS_NODE}
-    yield from best_practice_findings(projected, projected.membership, reported=reported)
+    yield from best_practice_findings(projected, reported=reported)
     yield from coverage_findings(projected.replication, ha, allowed_nodes_by_sid(ha), projected.cluster or "cluster")
     yield from failure_findings
 

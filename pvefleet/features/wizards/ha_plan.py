@@ -172,9 +172,7 @@ def _add_rule(
         hint = "omit together and apart until every node runs Proxmox VE 9"
         raise Refused("Proxmox VE 8 does not support resource affinity rules", hint=hint)
     require_support(current, name, group=is_group)
-    settings = (
-        requested_group(cluster, request, None) if is_group else requested_rule(cluster, view, name, request, None)
-    )
+    settings = requested_group(cluster, request, None) if is_group else requested_rule(cluster, name, request, None)
     name, exists = _rule_name(name, settings, configured_settings(current, group=is_group))
     if exists:
         return cluster, None

@@ -21,7 +21,6 @@ from pvefleet.features.ha.best_practices import best_practice_findings
 from pvefleet.features.ha.status_command import ha_status, ha_status_report
 from pvefleet.features.ha.what_if import Scenario, simulate_scenario
 from pvefleet.features.status.check import check_report
-from pvefleet.model.membership import membership
 from pvefleet.transport.environment import Environment
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.state.storages import ALL_STORAGES
@@ -67,7 +66,7 @@ def cluster(nodes: int = 3) -> World:
 
 def findings_of(world: World) -> Sequence[Finding]:
     facts = world.facts(*SECTIONS)
-    return tuple(best_practice_findings(facts, membership(facts)))
+    return tuple(best_practice_findings(facts))
 
 
 def finding_messages(world: World) -> list[str]:
@@ -259,7 +258,7 @@ def test_the_ha_memory_check_names_the_same_nodes_as_ha_what_if() -> None:
         if finding.code == "HAV-W-0039"
     }
 
-    findings = [finding for finding in best_practice_findings(facts, membership(facts)) if finding.code == "HAV-W-0039"]
+    findings = [finding for finding in best_practice_findings(facts) if finding.code == "HAV-W-0039"]
 
     assert predicted
     assert {finding.subject for finding in findings} == {node for node, _ in predicted}
@@ -304,7 +303,7 @@ def test_the_best_practice_checks_grow_linearly_with_the_guests() -> None:
         facts = world.facts(*SECTIONS)
 
         def check() -> None:
-            assert tuple(best_practice_findings(facts, membership(facts))) == ()
+            assert tuple(best_practice_findings(facts)) == ()
 
         return count_operations(check)
 

@@ -8,7 +8,6 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.ha.checks import ha_findings, ha_groups_report, ha_report, ha_rules_report, ha_summary
 from pvefleet.features.ha.report import HaState, Maintenance, ManagerState
-from pvefleet.model.membership import membership
 from tests.support.ha_reports import codes_and_subjects, finding_with_code, make_ha_world, node_row, service_states
 from tests.support.in_memory.world import World
 
@@ -362,12 +361,11 @@ def test_the_ha_summary_and_findings_for_cluster_reports_cover_errors_and_violat
     world.node_affinity("rule", "vm:100", "pve03", strict=True)
     world.kill("pve02")
     facts = world.facts(HA)
-    members = membership(facts)
 
     line = ha_summary(facts)
 
     assert (line.state, line.manager, line.services, line.violated) == (HaState.ARMED, "pve01", 3, 1)
-    assert [ha_finding.code for ha_finding in ha_findings(facts, members)] == ["HAV-E-0003", "HAV-W-0016"]
+    assert [ha_finding.code for ha_finding in ha_findings(facts)] == ["HAV-E-0003", "HAV-W-0016"]
 
 
 def test_ha_rules_and_ha_groups_report_only_their_own_findings_and_resources() -> None:

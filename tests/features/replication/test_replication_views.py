@@ -12,7 +12,6 @@ from pvefleet.features.replication.job_list import replication_list
 from pvefleet.features.replication.job_log import log_owner, replication_log
 from pvefleet.features.replication.report import JobState, LogEnd, NextRun
 from pvefleet.features.replication.status import replication_findings, replication_report, replication_summary
-from pvefleet.model.membership import membership
 from tests.support.in_memory.state.replication import ABSENT, HOUR
 from tests.support.in_memory.world import World, make_storage_world
 from tests.support.replication_reports import codes_and_subjects, make_replication_report
@@ -203,7 +202,7 @@ def test_replication_findings_for_cluster_status_omit_problems_caused_by_a_dead_
     world.kill("pve03")
     facts = world.replication()
 
-    assert [finding.code for finding in replication_findings(facts, membership(facts))] == ["REP-W-0003"]
+    assert [finding.code for finding in replication_findings(facts)] == ["REP-W-0003"]
 
 
 def test_hung_pmxcfs_on_all_nodes_adds_no_replication_findings_to_cluster_status() -> None:
@@ -213,7 +212,7 @@ def test_hung_pmxcfs_on_all_nodes_adds_no_replication_findings_to_cluster_status
         world[name].pmxcfs = "hung"
     facts = world.replication()
 
-    assert replication_findings(facts, membership(facts)) == ()
+    assert replication_findings(facts) == ()
     assert replication_report(facts).exit_code is ExitCode.CRITICAL
 
 
