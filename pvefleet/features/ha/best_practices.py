@@ -15,6 +15,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import GUEST_BOUND_TO_ITS_NODE, HARDWARE_WATCHDOG_UNUSED, NODE_WOULD_RUN_OUT_OF_MEMORY
 from pvefleet.core.findings.kind import PlaceholderValue
 from pvefleet.core.formatting import count, listed, size
+from pvefleet.core.grouping import grouped
 from pvefleet.core.storage.types import is_shared
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.observation import polled
@@ -319,10 +320,7 @@ def _group_by_use(
     protected: Sequence[_StartedResource], uses: Callable[[_StartedResource], Iterable[str]]
 ) -> Sequence[tuple[str, Sequence[_StartedResource]]]:
     """Return each name that *uses* yields, sorted, with the resources that use it."""
-    users: dict[str, list[_StartedResource]] = defaultdict(list)
-    for resource in protected:
-        for name in uses(resource):
-            users[name].append(resource)
+    users = grouped((name, resource) for resource in protected for name in uses(resource))
     return sorted(users.items())
 
 

@@ -264,5 +264,6 @@ def are_resources_protected(cluster: Cluster) -> Verdict:
 
 def frozen_on_offline_nodes(cluster: Cluster) -> tuple[str, ...]:
     """Return the frozen resources on offline nodes. HA does not recover them, whether it is armed or not."""
-    offline, services = expected.offline_nodes(cluster), cluster.ha.services.values()
+    offline = expected.offline_nodes(cluster)
+    services = cluster.ha.services.values()
     return tuple(service.sid for service in services if service.state == "freeze" and service.node in offline)

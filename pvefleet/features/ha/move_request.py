@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -16,6 +15,7 @@ from pvefleet.core.findings.drain import (
     HA_WOULD_MIGRATE_BACK,
     OTHER_RESOURCES_MIGRATE_TOO,
 )
+from pvefleet.core.grouping import grouped
 from pvefleet.core.stored_names import stored_as
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.consequences import Consequences
@@ -32,6 +32,7 @@ from pvefleet.features.ha.forced_stop import shutdown_warning
 from pvefleet.features.ha.rule_compliance import evaluate_rules
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests.guest import resource_id
 from pvefleet.model.ha.rule_conflicts import Constraint, kept_together
 from pvefleet.model.ha.rule_kinds import RuleKind
 from pvefleet.model.ha.state import HaModel
@@ -41,7 +42,6 @@ MIGRATE, RELOCATE = "migrate", "relocate"
 _GATE_TIMEOUT = 300.0
 _RELOCATE_TIMEOUT = 4 * 3600.0
 """Seconds without progress. A relocation includes a start, which can take an hour for a large VM."""
-_KINDS = {"qemu": "vm", "lxc": "ct"}
 _CHOOSE_ALLOWED_NODE = (
     manual_step("Choose a node that the strict rule allows"),
     pvefleet_step("Show the rules", TaskCall("ha.rules")),
@@ -227,16 +227,13 @@ def _resolve_sid(cluster: Cluster, guest: str) -> str:
 
 @cached_per_facts
 def _sids_by_vmid(cluster: Cluster) -> Mapping[str, str]:
-    return {str(vmid): f"{_KINDS[kind]}:{vmid}" for vmid, (_, kind) in cluster.ha.guests.or_else({}).items()}
+    return {str(vmid): resource_id(kind, vmid) for vmid, (_, kind) in cluster.ha.guests.or_else({}).items()}
 
 
 @cached_per_facts
 def _vmids_by_name(cluster: Cluster) -> Mapping[str, Sequence[str]]:
-    vmids = defaultdict(list)
-    for guests in cluster.answers(lambda node: node.local_guests).values():
-        for guest in (*guests.vms, *guests.containers):
-            vmids[guest.name].append(str(guest.vmid))
-    return vmids
+    listings = cluster.answers(lambda node: node.local_guests).values()
+    return grouped((guest.name, str(guest.vmid)) for guests in listings for guest in (*guests.vms, *guests.containers))
 
 
 @cached_per_facts
@@ -251,11 +248,7 @@ def _active_rules(cluster: Cluster) -> tuple[Constraint, ...]:
 
 @cached_per_facts
 def _rule_positions(cluster: Cluster) -> Mapping[str, Sequence[int]]:
-    positions = defaultdict(list)
-    for position, rule in enumerate(_active_rules(cluster)):
-        for sid in rule.resources:
-            positions[sid].append(position)
-    return positions
+    return grouped((sid, position) for position, rule in enumerate(_active_rules(cluster)) for sid in rule.resources)
 
 
 def _rules_of(cluster: Cluster, sids: Sequence[str]) -> list[Constraint]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
 from pvefleet.core.finding import Finding
@@ -25,6 +24,7 @@ from pvefleet.features.ha.rule_compliance import RuleEvaluation
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_conflicts import Constraint
 from pvefleet.model.ha.rule_kinds import RuleKind
+from pvefleet.model.ha.rules import group_members
 from pvefleet.model.ha.state import HaModel
 from pvefleet.model.membership import Membership
 from pvefleet.model.nodes.health import unread_source_findings
@@ -96,13 +96,10 @@ def group_findings(view: HaModel, subject: str) -> Iterator[Finding]:
         yield RULES_WITH_PVE8_NODE.finding(subject, message, ignored)
     if not view.groups.is_read:
         return
-    missing: dict[str, list[str]] = defaultdict(list)
-    for resource in view.resources.or_else({}).values():
-        if resource.group and resource.group not in view.groups.value:
-            missing[resource.group].append(resource.sid)
-    for name, sids in missing.items():
-        message = f"HA resources refer to HA group {name}, which does not exist"
-        yield GROUP_MISSING.finding(name, message, sids, node=view.source_node, guest=sids[0])
+    for name, sids in group_members(view).items():
+        if name not in groups:
+            message = f"HA resources refer to HA group {name}, which does not exist"
+            yield GROUP_MISSING.finding(name, message, sids, node=view.source_node, guest=sids[0])
 
 
 def _migration_blockers(view: HaModel) -> list[str]:

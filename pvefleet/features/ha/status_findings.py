@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from parsers.manager_status import ServiceStatus
@@ -32,6 +31,7 @@ from pvefleet.core.findings.ha import (
     WATCHDOG_WITHOUT_QUORUM,
 )
 from pvefleet.core.formatting import count
+from pvefleet.core.grouping import grouped
 from pvefleet.facts.pve.ha import FailingMigration
 from pvefleet.features.ha.blocked_recovery import blocking_resources, unblocking_steps
 from pvefleet.features.ha.report import HaNodeRow, HaServiceRow, Maintenance, ManagerState
@@ -62,7 +62,8 @@ def manager_findings(cluster: Cluster) -> Iterator[Finding]:
     is always quorate.
     """
     view, subject = cluster.ha, cluster.subject
-    master, queue = view.master, view.command_queue
+    master = view.master
+    queue = view.command_queue
     queued = [f"queued CRM command: {line}" for line in queue.lines] if queue else []
     has_managed_resources = any(resource.state != "ignored" for resource in view.resources.or_else({}).values())
     stopped = is_disarmed_by_stopping(view)
@@ -212,8 +213,6 @@ def resource_findings(
     exit_codes = {result.uid: result.exit_code for lrm in view.lrms if lrm.status for result in lrm.status.results}
     rules = {evaluation.constraint.key: evaluation.constraint for evaluation in evaluations}
     fix = _UNBLOCK_FIRST if blocking_resources(view) else ()
-    waiting: dict[str, list[str]] = defaultdict(list)
-    frozen: dict[str, list[str]] = defaultdict(list)
     for row in services:
         if row.crm_state == "error":
             evidence = _error_evidence(view, row, exit_codes)
@@ -227,18 +226,14 @@ def resource_findings(
             ]
             message = f"HA has found no recovery node for {row.sid} since {row.node} was fenced"
             yield HA_GUEST_IN_RECOVERY.finding(row.sid, message, evidence, guest=row.vmid or row.sid)
-        elif row.crm_state == "fence" and row.node:
-            waiting[row.node].append(row.sid)
-        elif row.crm_state == "freeze" and row.node:
-            frozen[row.node].append(row.sid)
         if row.moving_seconds is not None and row.target and row.moving_seconds > MIGRATION_SECONDS:
             message = f"HA has been migrating {row.sid} to {row.target} for {row.moving_seconds / 60:.0f} min"
             yield HA_MIGRATION_TOO_LONG.finding(
                 row.sid, message, node=row.node or view.source_node, guest=row.vmid or ""
             )
         yield from _missing_guest_findings(view, row, fix)
-    yield from _fencing_findings(view, waiting, fix)
-    yield from _frozen_findings(view, frozen)
+    yield from _fencing_findings(view, services, fix)
+    yield from _frozen_findings(view, services)
     ignored = [row.sid for row in services if row.requested == "ignored"]
     if ignored and not is_disarmed_by_stopping(view):
         message = f"HA does not manage {count(len(ignored), 'resource')} with the requested state ignored"
@@ -292,8 +287,9 @@ def _wrong_node_text(sid: str, owner: str, crm_node: str | None) -> str:
     return f"the configuration file of {sid} is on {owner}, but the CRM expects the guest on {crm_node}"
 
 
-def _fencing_findings(view: HaModel, waiting: Mapping[str, list[str]], fix: Fix) -> Iterator[Finding]:
+def _fencing_findings(view: HaModel, services: Sequence[HaServiceRow], fix: Fix) -> Iterator[Finding]:
     ages = {lrm.name: lrm.age for lrm in view.lrms}
+    waiting = grouped((row.node, row.sid) for row in services if row.crm_state == "fence" and row.node)
     for node, sids in waiting.items():
         age = ages.get(node)
         late = age is not None and age > FENCE_SECONDS
@@ -303,11 +299,12 @@ def _fencing_findings(view: HaModel, waiting: Mapping[str, list[str]], fix: Fix)
         yield (FENCING_OVERDUE if late else HA_FAILOVER_IN_PROGRESS).finding(node, message, sids, fix=fix)
 
 
-def _frozen_findings(view: HaModel, frozen: Mapping[str, list[str]]) -> Iterator[Finding]:
+def _frozen_findings(view: HaModel, services: Sequence[HaServiceRow]) -> Iterator[Finding]:
     """Yield a finding per node with frozen resources, unless a disarm or a stopping or unresponsive LRM explains it."""
     if view.known_disarm:
         return
     lrms = {lrm.name: lrm for lrm in view.lrms}
+    frozen = grouped((row.node, row.sid) for row in services if row.crm_state == "freeze" and row.node)
     for node, sids in frozen.items():
         lrm = lrms.get(node)
         status = lrm.status if lrm else None

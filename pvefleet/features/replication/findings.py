@@ -36,6 +36,7 @@ from pvefleet.core.findings.replication import (
     SCHEDULE_MISLEADING,
 )
 from pvefleet.core.formatting import count, span, utc_time
+from pvefleet.core.grouping import grouped
 from pvefleet.core.native_errors import without_long_lists
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.replicas.lost_disks import datasets_of_guest, lost_disk_findings, without_disks
@@ -178,10 +179,9 @@ def _removal_finding(view: ReplicationView, job: ReplicationJob, mark: str) -> F
 
 def _schedule_findings(view: ReplicationView) -> Iterator[Finding]:
     """Yield one finding for each misleading schedule, covering all jobs that use it."""
-    by_schedule: dict[str, list[str]] = defaultdict(list)
-    for job in view.jobs:
-        if not job.disabled and job.remove_job is None:
-            by_schedule[schedule_of(job)].append(job.id)
+    by_schedule = grouped(
+        (schedule_of(job), job.id) for job in view.jobs if not job.disabled and job.remove_job is None
+    )
     for text, jobs in by_schedule.items():
         schedule = try_parse_schedule(text)
         pitfalls = schedule_pitfalls(schedule) if schedule and not never_occurs(schedule) else ()
@@ -347,10 +347,8 @@ def _is_before_first_round(cluster: Cluster, view: ReplicationView, source: str)
 
 
 def _overdue_findings(cluster: Cluster, view: ReplicationView, rows: Sequence[JobRow]) -> Iterator[Finding]:
-    live: dict[str, list[JobRow]] = defaultdict(list)
-    for row in rows:
-        if row.source is not None and row.state in (JobState.OK, JobState.LATE, JobState.FAILING):
-            live[row.source].append(row)
+    live_states = (JobState.OK, JobState.LATE, JobState.FAILING)
+    live = grouped((row.source, row) for row in rows if row.source is not None and row.state in live_states)
     for source, jobs in live.items():
         late = [row for row in jobs if row.state is JobState.LATE]
         owner = view.owners.get(source)

@@ -14,6 +14,7 @@ from pvefleet.core.findings.node import NODE_DOWN
 from pvefleet.core.findings.quorum import COROSYNC_NOT_RUNNING, COROSYNC_UNRESPONSIVE, EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.core.findings.replication import JOB_DISABLED, ONLY_REPLICAS_REMAIN
 from pvefleet.core.findings.runs import RUN_UNFINISHED
+from pvefleet.core.grouping import grouped
 from pvefleet.core.report import LinkAddress
 from pvefleet.facts.observation import ProblemKind, polled
 from pvefleet.features.diagnosis.host_health.disk_space import disk_space_findings, storage_usage
@@ -181,9 +182,7 @@ def _merge_consequences(findings: Sequence[Finding], runs: Mapping[str, str]) ->
     """Merge each consequence into the evidence of its cause. *runs* has the stopped run of each guest, by VMID."""
     parts: dict[Finding, list[str]] = {}
     independent = []
-    by_owner: dict[str | None, list[Finding]] = {}
-    for finding in findings:
-        by_owner.setdefault(_owner(finding), []).append(finding)
+    by_owner: dict[str | None, list[Finding]] = grouped((_owner(finding), finding) for finding in findings)
     for finding in findings:
         owners = (_owner(finding), runs.get(_owner(finding))) if finding.code in _CAUSES else ()
         candidates = (other for owner in owners for other in by_owner.get(owner, ()))

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
+from pvefleet.core.grouping import grouped
 from pvefleet.model.ha.rule_conflicts import Constraint, RuleKey, companions_of_rules, find_rule_conflicts
 from pvefleet.model.ha.rule_kinds import NodePriority, RuleKind
 from pvefleet.model.ha.state import HaModel
@@ -13,18 +13,20 @@ _KINDS = frozenset({RuleKind.NODE_AFFINITY, RuleKind.RESOURCE_AFFINITY})
 _AFFINITY = {"positive": True, "negative": False, None: True}
 
 
+def group_members(view: HaModel) -> Mapping[str, list[str]]:
+    """Return the IDs of the resources that refer to each group, whether or not that group exists."""
+    return grouped((resource.group, resource.sid) for resource in view.resources.or_else({}).values() if resource.group)
+
+
 def all_constraints(view: HaModel) -> tuple[Constraint, ...]:
     """Return the groups, then the rules, in the order of their files."""
-    members: dict[str, list[str]] = defaultdict(list)
-    for resource in view.resources.or_else({}).values():
-        if resource.group:
-            members[resource.group].append(resource.sid)
+    members = group_members(view)
     groups = [
         Constraint(
             name=group.name,
             kind=RuleKind.GROUP,
             type="group",
-            resources=tuple(members[group.name]),
+            resources=tuple(members.get(group.name, ())),
             nodes=_sorted_priorities(group.nodes),
             strict=group.restricted,
             positive=True,
