@@ -374,7 +374,8 @@ def _identity_difference(saved: GuestConf, conf: GuestConf, reference: str) -> s
 
 def _identities(conf: GuestConf) -> Iterator[tuple[str, frozenset[str]]]:
     yield "uid", frozenset(filter(None, [guest_uid(conf)]))
-    yield "SMBIOS UUID", frozenset(filter(None, [split_properties(f",{conf.get('smbios1') or ''}")[1].get("uuid")]))
+    smbios = split_properties(f",{conf.get('smbios1') or ''}".lower())[1]
+    yield "SMBIOS UUID", frozenset(filter(None, [smbios.get("uuid")]))
     cards = " ".join(value for key, value in conf.options if key.startswith("net"))
     yield "MAC address", frozenset(_MAC.findall(cards.lower()))
     yield "name", frozenset(filter(None, [conf.get("name") or conf.get("hostname")]))

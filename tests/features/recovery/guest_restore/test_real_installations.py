@@ -227,6 +227,13 @@ def test_restore_plan_starts_a_vm_with_pci_passthrough_only_if_its_node_and_devi
     assert not rows(plan(reinstalled, "101"))[101].starts
 
 
+def test_guest_restore_recognizes_a_guest_whose_smbios_uuid_differs_only_in_case() -> None:
+    world = with_vm(vm_config(101, "smbios1: uuid=ABCD\n"))
+    world.backup(101, "name: vm101\n" + vm_config(101, "smbios1: uuid=abcd\n"), age=60)
+
+    assert "GRS-W-0010" not in findings(plan(world, "101"))
+
+
 def test_guest_restore_shows_a_second_risk_after_the_first_is_accepted_and_allows_accepting_both() -> None:
     world = with_vm(vm_config(101, "smbios1: uuid=1111\n"))
     world.backup(101, "name: vm101\n" + vm_config(101, "smbios1: uuid=2222\n"), age=60)
