@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+from functools import partial
 
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
@@ -12,9 +13,11 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.guard import BASE
 from pvefleet.engine.procedure import Traits
 from pvefleet.features.corosync.restart_corosync import is_two_node_without_qdevice
+from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
-from pvefleet.features.maintenance import ceph_steps
-from pvefleet.features.maintenance.drain_plan import findings_in_turn
+from pvefleet.features.maintenance import ceph_steps, unplanned_guests
+from pvefleet.features.maintenance.checks import ha_guests_have_left
+from pvefleet.features.maintenance.drain_plan import DrainPlan, findings_in_turn
 from pvefleet.features.maintenance.options import DrainOptions
 from pvefleet.model import cluster_health
 from pvefleet.model.advice.votes import missing_votes_fix
@@ -87,6 +90,19 @@ def cluster_can_spare(cluster: Cluster, *, node: str, accepted: Sequence[str]) -
     armed = [name for name in cluster_health.armed_nodes(cluster) if name != node]
     return (
         unmet(f"{armed[0]} would lose quorum without {node}, and its armed watchdog would reset it") if armed else MET
+    )
+
+
+def outage_gate(drain: DrainPlan, accepted: Sequence[str], targets: Sequence[Collection[str]]) -> tuple[Check, ...]:
+    """Return the checks before a drained node goes down. *targets* is as for :func:`unplanned_guests.nothing_runs`."""
+    return (
+        cluster_health.all_nodes_are_members,
+        cluster_health.all_links_connected,
+        partial(cluster_can_spare, node=drain.node, accepted=accepted),
+        partial(ha_guests_have_left, node=drain.node),
+        partial(guest_state.guests_as_promised, promises=drain.promises, open_run=True),
+        partial(unplanned_guests.nothing_runs, node=drain.node, targets=targets),
+        partial(ceph_steps.ceph_can_spare, node=drain.node, accepted=accepted),
     )
 
 

@@ -60,7 +60,6 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes import next_boot
 from pvefleet.model.quorum import qdevice, votes
 from pvefleet.model.quorum.timers import cluster_timers
-from pvefleet.model.verdict import Check
 
 _BOOT_TIMEOUT = 1200.0
 """Seconds. A server with a lot of memory needs minutes before it even begins to boot."""
@@ -230,7 +229,8 @@ class Reboot(Procedure[Premise]):
         yield from self._drain_steps(turn, end_maintenance)
         if self.update:
             node = turn.emptied.node
-            is_empty = (partial(checks.ha_guests_have_left, node=node), _is_empty(turn, premise))
+            nothing_runs = partial(unplanned_guests.nothing_runs, node=node, targets=_targets(turn, premise))
+            is_empty = (partial(checks.ha_guests_have_left, node=node), nothing_runs)
             yield _before_reboot(update_packages.lists_step(node, turn.lists), turn)
             upgrade = update_packages.upgrade_step(node, turn.lists).with_gate(*is_empty, timeout=turn.emptied.within)
             yield _before_reboot(upgrade, turn)
@@ -303,13 +303,7 @@ class Reboot(Procedure[Premise]):
             title=f"reboot {node} and wait for it to rejoin the cluster",
             gate=(
                 partial(next_boot.can_observe_reboot, node=node),
-                cluster_health.all_nodes_are_members,
-                cluster_health.all_links_connected,
-                partial(node_outage.cluster_can_spare, node=node, accepted=self.accepted),
-                partial(checks.ha_guests_have_left, node=node),
-                partial(guest_state.guests_as_promised, promises=turn.emptied.promises, open_run=True),
-                _is_empty(turn, premise),
-                partial(ceph_steps.ceph_can_spare, node=node, accepted=self.accepted),
+                *node_outage.outage_gate(turn.emptied, self.accepted, _targets(turn, premise)),
                 partial(boot_gate.has_no_known_boot_failure, node=node, accepted=self.accepted),
             ),
             gate_timeout=turn.emptied.within,
@@ -373,11 +367,10 @@ class Reboot(Procedure[Premise]):
         return (*self.drain_options.flags, *("--update",) * self.update, *("--if-needed",) * self.if_needed)
 
 
-def _is_empty(turn: Turn, premise: Premise) -> Check:
-    """Return the check that a node is empty. An unplanned guest should move to a node that is not rebooted later."""
+def _targets(turn: Turn, premise: Premise) -> tuple[set[str], set[str]]:
+    """Return where an unplanned guest may go. The nodes that are not rebooted later come first."""
     later = {other.emptied.node for other in premise.turns[premise.turns.index(turn) + 1 :]}
-    targets = (turn.emptied.pve_names.keys() - later, later)
-    return partial(unplanned_guests.nothing_runs, node=turn.emptied.node, targets=targets)
+    return turn.emptied.pve_names.keys() - later, later
 
 
 def _update_counts(premise: Premise) -> dict[str, int]:

@@ -17,11 +17,10 @@ from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.engine.transfer_watch import migrations_from
 from pvefleet.features.guests.steps import guest_state
-from pvefleet.features.maintenance import ceph_steps, checks, node_outage, node_steps, stop_steps, unplanned_guests
+from pvefleet.features.maintenance import ceph_steps, node_outage, node_steps, stop_steps
 from pvefleet.features.maintenance.drain_node import EmptyNode
 from pvefleet.features.maintenance.drain_plan import DrainPlan
 from pvefleet.features.migration.destination import PLAN_READS
-from pvefleet.model import cluster_health
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
 
@@ -84,15 +83,7 @@ class Shutdown(EmptyNode):
         return ActionStep(
             id=f"off/{self.node}",
             title=f"shut down {self.node}",
-            gate=(
-                cluster_health.all_nodes_are_members,
-                cluster_health.all_links_connected,
-                partial(node_outage.cluster_can_spare, node=self.node, accepted=self.accepted),
-                partial(checks.ha_guests_have_left, node=self.node),
-                partial(guest_state.guests_as_promised, promises=premise.promises, open_run=True),
-                partial(unplanned_guests.nothing_runs, node=self.node, targets=(premise.pve_names,)),
-                partial(ceph_steps.ceph_can_spare, node=self.node, accepted=self.accepted),
-            ),
+            gate=node_outage.outage_gate(premise, self.accepted, (premise.pve_names,)),
             gate_timeout=premise.within,
             gate_transfers=migrations_from(self.node),
             act=(node_outage.power_off(self.node),),
