@@ -19,7 +19,7 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import unanimous_owners
 from pvefleet.model.network.links import link_rows
 from pvefleet.model.runs.detached_tasks import is_not_running, task_on
-from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
+from pvefleet.model.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
 
 BootIds = Mapping[str, str]
 """Each node's boot ID before the shutdown."""
@@ -42,13 +42,6 @@ def any_was_powered_off(cluster: Cluster, *, boots: BootIds) -> Verdict:
     """Check that at least one node is off, or has been off since the shutdown began."""
     has_begun = any(were_powered_off(cluster, nodes=(name,), boots=boots).met for name in boots)
     return MET if has_begun else unmet("no node has been powered off")
-
-
-def passes_or_powered_off(
-    cluster: Cluster, *, checks: tuple[Check, ...], nodes: Collection[str], boots: BootIds
-) -> Verdict:
-    """Check a step that precedes the power-off of *nodes*. The step counts as done once they have been off."""
-    return MET if were_powered_off(cluster, nodes=nodes, boots=boots).met else first_unmet(checks, cluster)
 
 
 def all_nodes_respond(cluster: Cluster, *, nodes: Collection[str]) -> Verdict:

@@ -52,7 +52,7 @@ from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import disarm_steps
 from pvefleet.features.ha.disarm import DisarmHa
 from pvefleet.features.ha.resource_steps import IGNORED, STARTED, settings_of
-from pvefleet.features.maintenance import ceph_steps
+from pvefleet.features.maintenance import ceph_steps, node_outage
 from pvefleet.features.maintenance.ceph_steps import CephBefore
 from pvefleet.features.maintenance.guest_verdicts import SHUT_DOWN
 from pvefleet.model.ceph import health as ceph_health
@@ -274,12 +274,10 @@ class ShutdownCluster(Procedure[Premise]):
         steps += guests
         if premise.kept_off:
             steps.append(_done_once_off(autostart.clear_step(premise.kept_off), premise))
-        yield Lane((*steps, *self._ceph(premise), *self._off(premise)))
-
-    def _ceph(self, premise: Premise) -> Iterator[Step]:
-        """Yield the step that sets ``noout``, which runs once no guest uses Ceph any more."""
+        # The flag is set once no guest uses Ceph any more.
         if premise.ceph is not None and not premise.ceph.noout:
-            yield _done_once_off(ceph_steps.noout_step(premise.ceph.through, by=self.name), premise)
+            steps.append(_done_once_off(ceph_steps.noout_step(premise.ceph.through, by=self.name), premise))
+        yield Lane((*steps, *self._off(premise)))
 
     def _guests(self, premise: Premise, promises: Sequence[GuestPromise]) -> Iterator[ActionStep]:
         """Yield the shutdown of each group. The undo of the first group verifies *promises*."""
@@ -309,7 +307,8 @@ def _disarm_step(premise: Premise, revert: Revert | None = None) -> ActionStep:
 
 def _done_once_off(step: StepWithGoal, premise: Premise) -> StepWithGoal:
     """Return *step* so that it counts as done once the first nodes are off."""
-    return step.wrap_done(partial(cluster_checks.passes_or_powered_off, nodes=premise.turns[0], boots=premise.boots))
+    are_off = partial(cluster_checks.were_powered_off, nodes=premise.turns[0], boots=premise.boots)
+    return step.wrap_done(partial(node_outage.passes_or_is_obsolete, outage=are_off))
 
 
 def _running(cluster: Cluster) -> tuple[Guest, ...]:
