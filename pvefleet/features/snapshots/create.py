@@ -157,7 +157,7 @@ class CreateSnapshots(Procedure[Premise]):
 
     def premise_of(self, cluster: Cluster, guests: Sequence[Guest]) -> Premise:
         """Return the premise for *guests*, which may be empty. A generated name that is in use gets a suffix."""
-        used_names = {snapshot.name for guest in guests if guest.conf for snapshot in guest.conf.snapshots}
+        used_names = {snapshot.name for guest in guests for snapshot in guest.known_snapshots}
         name = self.snapshot if label_of(self.snapshot) is None else unique_name(self.snapshot, used_names)
         conflicts = {**snapshot_guests.incomplete_namesakes(guests, name), **self._name_conflicts(cluster, guests)}
         return Premise(

@@ -80,7 +80,7 @@ class Series:
 
 def snapshots_outside(series: Series, guest: Guest) -> list[str]:
     """Return the snapshots of *guest* that another ``--match`` or ``--label`` could select."""
-    names = (snapshot.name for snapshot in guest.conf.snapshots) if guest.conf else ()
+    names = (snapshot.name for snapshot in guest.known_snapshots)
     return [
         name for name in names if snapshot_origin(guest.type, name) in _PRUNABLE_ORIGINS and not series.has_name(name)
     ]
@@ -168,7 +168,7 @@ def _last_usable(cluster: Cluster, guest: Guest, complete: Sequence[GuestSnapsho
 @cached_per_facts
 def snapshots_needing_force(cluster: Cluster, guest: Guest, names: tuple[str, ...]) -> Mapping[str, tuple[Kind, str]]:
     """Return those of the snapshots *names* that need a forced deletion, each with the finding kind and the reason."""
-    by_name = {snapshot.name: snapshot for snapshot in guest.conf.snapshots} if guest.conf else {}
+    by_name = {snapshot.name: snapshot for snapshot in guest.known_snapshots}
     selected = [by_name[name] for name in names if name in by_name]
     complete = snapshots_on_all_disks(cluster, guest, selected)
     reasons = {}

@@ -114,8 +114,7 @@ def walk_snapshot_tree(conf: GuestConf) -> Iterator[tuple[GuestSnapshot, int, st
     ordered = sorted(conf.snapshots, key=lambda snapshot: (snapshot.snaptime or 0, snapshot.name))
     # Fast path: most snapshots form a single chain in chronological order.
     if ordered[0].parent is None and all(snapshot.parent == previous.name for previous, snapshot in pairwise(ordered)):
-        yield ordered[0], 0, None
-        yield from ((snapshot, depth, snapshot.parent) for depth, snapshot in enumerate(ordered[1:], 1))
+        yield from ((snapshot, depth, snapshot.parent) for depth, snapshot in enumerate(ordered))
         return
     names = {snapshot.name for snapshot in ordered}
     children = grouped((snapshot.parent if snapshot.parent in names else None, snapshot) for snapshot in ordered)

@@ -56,9 +56,9 @@ def is_known_leftover(cluster: Cluster, vmid: int, name: str) -> bool:
     if _RESERVED_NAME.fullmatch(name):
         return True
     guest, label = cluster.guests_by_vmid.get(vmid), label_of(name)
-    if guest is None or guest.conf is None or label is None:
+    if guest is None or label is None:
         return False
-    return any(label_of(snapshot.name) == label for snapshot in guest.conf.snapshots)
+    return any(label_of(snapshot.name) == label for snapshot in guest.known_snapshots)
 
 
 def missing_on_disk(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot, disk: str, inspection: str) -> Candidate:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from itertools import filterfalse
 
 from pvefleet.core.errors import ExitCode, worst_exit
+from pvefleet.core.grouping import grouped
 from pvefleet.core.storage.types import is_local_zfs
 from pvefleet.features.guests.listing import match_guests
 from pvefleet.features.guests.replicas.lost_disks import guests_without_disks, lost_disk_findings
@@ -111,15 +112,11 @@ def _external_snapshots(
     disks: Mapping[GuestLocation, Disks], guests: Sequence[Guest], *, everywhere: bool
 ) -> Iterator[ExternalSnapshots]:
     """Yield the snapshots that other tools keep of the volumes of *guests*, or with *everywhere* of any guest."""
-    configs = {guest.vmid: guest.conf for guest in guests}
-    for vmid, node in sorted((vmid, node) for node, vmid in disks if everywhere or vmid in configs):
-        conf = configs.get(vmid)
-        configured = {snapshot.name for snapshot in conf.snapshots} if conf else set()
+    configured = {guest.vmid: {snapshot.name for snapshot in guest.known_snapshots} for guest in guests}
+    for vmid, node in sorted((vmid, node) for node, vmid in disks if everywhere or vmid in configured):
         for dataset, names in sorted(disks[node, vmid].items()):
-            by_tool: dict[str, list[str]] = {}
-            for name in names:
-                if name not in configured and (tool := tool_of_snapshot(name)):
-                    by_tool.setdefault(tool, []).append(name)
+            unconfigured = (name for name in names if name not in configured.get(vmid, ()))
+            by_tool = grouped((tool, name) for name in unconfigured if (tool := tool_of_snapshot(name)))
             yield from (ExternalSnapshots(tool, node, vmid, dataset, tuple(by_tool[tool])) for tool in sorted(by_tool))
 
 

@@ -80,7 +80,7 @@ def require_snapshot(guest: Guest, name: str) -> GuestSnapshot:
 def blocking_snapshots(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -> BlockingSnapshots:
     """Return the newer snapshots that block a rollback to *snapshot*."""
     pool, storages = pools_by_node(cluster).get(guest.node), cluster.storages.or_else({})
-    snaptimes = {configured.name: configured.snaptime or 0 for configured in guest.conf.snapshots} if guest.conf else {}
+    snaptimes = {configured.name: configured.snaptime or 0 for configured in guest.known_snapshots}
     newer = dict.fromkeys(_newer_in_config(guest, snapshot, storages), 0)
     foreign = []
     replication = cluster.replication
@@ -120,7 +120,7 @@ def _newer_in_config(guest: Guest, snapshot: GuestSnapshot, storages: Mapping[st
         if storage in storages and not is_local_zfs(storages[storage])
         if rolls_back_only_to_newest(storages[storage], name)
     }
-    for other in guest.conf.snapshots if guest.conf and chains else ():
+    for other in guest.known_snapshots if chains else ():
         if (other.snaptime or 0) > (snapshot.snaptime or 0) and not chains.isdisjoint(volumes_of(other)):
             yield other.name
 
