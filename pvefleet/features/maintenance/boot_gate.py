@@ -49,10 +49,10 @@ def _unread_findings(node: ClusterNode, unread: Sequence[Seen[Any]]) -> Iterator
 
 def has_no_known_boot_failure(cluster: Cluster, *, node: str, accepted: Sequence[str]) -> Verdict:
     """Check that the next boot of *node* has no certain failure that the operator has not accepted."""
-    polled = cluster.responding_node(node)
-    if polled is None:
+    if cluster.responding_node(node) is None:
         return unmet(f"the boot configuration of {node} could not be read")
-    blocking = _blocking_findings(cluster, node, accepted)
+    risks = {f"{found.code}:{found.subject}": found for found in findings(cluster, (node,)) if found.acceptable}
+    blocking = {risk: finding for risk, finding in risks.items() if risk not in accepted}
     if not blocking:
         return MET
     why = "; ".join(finding.message for finding in blocking.values())
@@ -60,16 +60,6 @@ def has_no_known_boot_failure(cluster: Cluster, *, node: str, accepted: Sequence
     # A timeout may clear while the gate waits.
     is_certain = any(finding.severity is Severity.CRITICAL for finding in blocking.values())
     return Verdict(False, why, final=is_certain, blocker=blocker)
-
-
-def _blocking_findings(cluster: Cluster, node: str, accepted: Sequence[str]) -> dict[str, Finding]:
-    """Return the findings that stop a reboot of *node*, by their ``CODE:SUBJECT``."""
-    blocking = {}
-    for finding in findings(cluster, (node,)):
-        risk = f"{finding.code}:{finding.subject}"
-        if finding.acceptable and risk not in accepted:
-            blocking[risk] = finding
-    return blocking
 
 
 def _fix(_cluster: Cluster, *, node: str, risks: Sequence[str]) -> Fix:

@@ -275,20 +275,17 @@ def _unreadable_finding(
 ) -> Finding:
     message = f"cannot restore guest {point.vmid}: {point.volid} {cause}"
     arguments = options.arguments_for(point.vmid, before=point.taken)
+    restore = TaskCall("guest.restore {arguments}")
     if copies:
         arguments = options.arguments_for(point.vmid, archive=copies[0].volid)
-        fix: Fix = (pvefleet_step(f"Restore the copy on {copies[0].storage}", TaskCall("guest.restore {arguments}")),)
+        fix: Fix = (pvefleet_step(f"Restore the copy on {copies[0].storage}", restore),)
     elif previous is None:
         fix = (
             remark("The guest has no older backup"),
             pvefleet_step("Check the backup storages", TaskCall("guest.backups {subject}")),
         )
     else:
-        fix = (
-            pvefleet_step(
-                f"Restore the previous backup, from {utc_time(previous)}", TaskCall("guest.restore {arguments}")
-            ),
-        )
+        fix = (pvefleet_step(f"Restore the previous backup, from {utc_time(previous)}", restore),)
     return BACKUP_UNREADABLE.finding(str(point.vmid), message, fix=fix, arguments=arguments)
 
 

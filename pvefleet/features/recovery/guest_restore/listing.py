@@ -17,6 +17,7 @@ from pvefleet.core.findings.restore_points import (
     SECOND_STORAGE_FIX,
 )
 from pvefleet.core.formatting import count, listed, named, selector_for, utc_time
+from pvefleet.core.grouping import grouped
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.backup.backups import UNKNOWN_FINGERPRINT, KeyState, RestorePoint, Verification
 from pvefleet.features.guests.findings import has_unparsable_output, reading_findings, uncertain_match_findings
@@ -174,11 +175,8 @@ def _gap_finding(cluster: Cluster, gap: ListingGap) -> Finding:
 
 
 def _key_findings(points: Sequence[RestorePoint]) -> Iterator[Finding]:
-    by_storage: dict[str, list[RestorePoint]] = {}
     readable = {(point.vmid, point.taken) for point in points if not point.lacks_key}
-    for point in points:
-        if (point.vmid, point.taken) not in readable:
-            by_storage.setdefault(point.storage, []).append(point)
+    by_storage = grouped((point.storage, point) for point in points if (point.vmid, point.taken) not in readable)
     for storage, locked in by_storage.items():
         file = locked[0].key_file
         problem = "is missing" if locked[0].key_state is KeyState.MISSING else "holds another key"

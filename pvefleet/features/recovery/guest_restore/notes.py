@@ -180,7 +180,7 @@ def _attach_notes(guest: RestoredGuest, backup: ChosenBackup) -> Iterator[NextSt
     # The restore takes the lowest free disk numbers.
     numbers = count(len(backup.disks) + len(own) + len(guest.unsaved))
     for disk in (disk for disk in backup.config.lacking if disk.content is not DiskContent.REFERENCED):
-        volume, steps = dict(guest.unsaved).get(disk.key, disk.volume), []
+        volume = dict(guest.unsaved).get(disk.key, disk.volume)
         condition = f"if the old {disk.key} of {guest.label} has survived as {volume}, and is not another disk now"
         storage, _, name = volume.partition(":")
         if old := own.get(name):
@@ -188,11 +188,10 @@ def _attach_notes(guest: RestoredGuest, backup: ChosenBackup) -> Iterator[NextSt
             rename = shlex.join(("zfs", "rename", old.aside, f"{old.dataset.rpartition('/')[0]}/{name}"))
             text = f"give the old {disk.key} of {guest.label} a volume name on {node}"
             volume, condition = f"{storage}:{name}", ""
-            steps.append(native_step(text, rename, node=node))
+            yield native_step(text, rename, node=node)
         value = values.get(disk.key, disk.volume).replace(disk.volume, volume, 1)
         attach = shlex.join((program, "set", str(guest.vmid), f"--{disk.key}", value))
-        steps.append(native_step(f"attach the volume on {node}", attach, node=node, condition=condition))
-        yield from steps
+        yield native_step(f"attach the volume on {node}", attach, node=node, condition=condition)
 
 
 def leftover_notes(cluster: Cluster, guests: Sequence[RestoredGuest], key: str) -> Iterator[NextStep]:

@@ -24,14 +24,7 @@ from pvefleet.features.recovery.node_restore.cluster_files import withheld_optio
 from pvefleet.features.recovery.node_restore.disks import disk_problem, is_releasable, open_doubt
 from pvefleet.features.recovery.node_restore.node_program import WITHHELD_LIST
 from pvefleet.features.recovery.node_restore.premise import RestorePremise, corosync_files
-from pvefleet.features.recovery.node_restore.situation import (
-    Mode,
-    Situation,
-    addresses_on,
-    awaits_quorum,
-    ip_addresses,
-    state_of,
-)
+from pvefleet.features.recovery.node_restore.situation import Mode, Situation, addresses_on, awaits_quorum, ip_addresses
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.guests.owed import WITHOUT_CONFIG, ended_holds, owed_starts, recorded_starts
 from pvefleet.model.node import ClusterNode
@@ -295,10 +288,10 @@ def _has_qdevice(situation: Situation) -> bool:
 
 
 def _why_no_qdevice(situation: Situation) -> str:
-    files, state = corosync_files(situation.inputs, situation.mode, situation.node.pve_name), state_of(situation.node)
+    files = corosync_files(situation.inputs, situation.mode, situation.node.pve_name)
     if not any(path.startswith("etc/corosync/qdevice/") for path in files):
         return f"its certificates are missing. Set it up again: {PROGRAM} cluster.qdevice-setup"
-    if state is None or "corosync-qdevice" not in state.programs:
+    if "corosync-qdevice" not in situation.state.programs:
         return "it is not installed. On the node: apt install corosync-qdevice"
     return ""
 
