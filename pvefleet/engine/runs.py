@@ -13,7 +13,7 @@ from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.node import Node
 from pvefleet.engine import guard, journal_copies, lease, lease_storage, manual_changes, split_brain, stopped_runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.engine.codec import decode, encode
+from pvefleet.engine.codec import encode
 from pvefleet.engine.demands import Forecast
 from pvefleet.engine.guard import GuardStatus
 from pvefleet.engine.journal import FORMAT, OBJECTS, TAKEN, Header, step_history, taken_by
@@ -235,12 +235,6 @@ def clean(
 def lanes_of(header: Header, procedure: Procedure[Any]) -> tuple[Lane, ...]:
     """Rebuild the lanes of a run from its journal header."""
     return tuple(procedure.lanes(premise_of(header, procedure)))
-
-
-def procedure_of(header: Header, kind: type[Any]) -> Procedure[Any]:
-    """Rebuild a run's procedure with its original options. Raise BadJournal if they do not match *kind*."""
-    procedure: Procedure[Any] = decode(kind, json.loads(header.options))
-    return procedure
 
 
 def _header(planned: Planned, context: RunContext, run_lease: Lease, holders: Sequence[Node], confirmed: str) -> Header:

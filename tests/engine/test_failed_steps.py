@@ -35,7 +35,7 @@ def take_over(stage: Stage, scenario: Scenario, action: Callable[..., RunReport]
     known = journal_copies.read_runs(site)
     (run,) = known.runs
     holders = [site.nodes[name] for name in run.header.nodes if name not in dict(known.unread)]
-    procedure = runs.procedure_of(run.header, type(scenario.procedure))
+    procedure = run.options_as(type(scenario.procedure))
     return action(run, procedure, site, last_epoch(run.entries) + 1, holders)
 
 

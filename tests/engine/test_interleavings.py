@@ -113,7 +113,7 @@ class Interleavings(RuleBasedStateMachine):
             known = journal_copies.read_runs(site)
             for run in open_runs(known):
                 epoch = max([last_epoch(run.entries), *(lease.epoch for lease in known.leases)]) + 1
-                procedure = runs.procedure_of(run.header, procedure_class(run.header.procedure))
+                procedure = run.options_as(procedure_class(run.header.procedure))
                 operation(run, procedure, site, epoch, [site.nodes[name] for name in run.header.nodes])
 
         self._try(action)

@@ -14,6 +14,7 @@ from pvefleet.cli.registry import procedure_class
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.journal import read_header
+from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.reports.runs import RunReport
 from tests.commands.record import Change
 from tests.released.changes import CHANGES
@@ -55,7 +56,7 @@ class InterruptedRun:
     def change(self) -> Change:
         """The scenario that was killed, with the options that the run was started with."""
         header = read_header(self.header)
-        procedure = runs.procedure_of(header, procedure_class(header.procedure))
+        procedure = KnownRun(header, ()).options_as(procedure_class(header.procedure))
         return replace(CHANGES[header.procedure], procedure=procedure, at=self.step)
 
 

@@ -58,7 +58,7 @@ def _take_up(
     how: Callable[..., RunReport],
 ) -> RunReport:
     epoch = max([last_epoch(run.entries), *(lease.epoch for lease in known.leases)]) + 1
-    stored_procedure = runs.procedure_of(run.header, procedure)
+    stored_procedure = run.options_as(procedure)
     hosts = stored_procedure.special_hosts
     skipped_nodes = {name for name, _ in known.unread} & {*hosts.optional_for_undo, *hosts.switched_off}
     holders = [context.nodes[name] for name in run.header.nodes if name not in skipped_nodes]

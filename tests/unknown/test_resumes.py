@@ -39,7 +39,7 @@ def test_a_timeout_does_not_let_yes_resume_a_rollback_after(tmp_path: Path, monk
     MANUAL_CHANGES[change](stage)
     context = stage.process("two").run_context()
     (run,) = journal_copies.read_runs(context).runs
-    procedure = runs.procedure_of(run.header, RollbackGuest)
+    procedure = run.options_as(RollbackGuest)
     timeouts = Timeouts().install(monkeypatch)
 
     def yes_is_enough() -> bool:

@@ -129,7 +129,7 @@ def test_a_failover_report_rebuilt_from_the_journal_matches_the_original(stage: 
     report = run_failover(stage.process("one"))
 
     (known,) = journal_copies.read_runs(stage.process("two").run_context()).runs
-    procedure = runs.procedure_of(known.header, Failover)
+    procedure = known.options_as(Failover)
     later = build_run_report(known.header, known.entries, runs.lanes_of(known.header, procedure), procedure)
 
     assert later.guests == report.guests != ()

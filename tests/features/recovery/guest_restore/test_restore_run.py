@@ -233,7 +233,7 @@ def test_undo_returns_the_original_after_a_restore_was_killed_on_the_node(tmp_pa
     site = stage.process("two").run_context()
     (known,) = journal_copies.read_runs(site).runs
 
-    report = runs.undo(known, runs.procedure_of(known.header, RestoreGuests), site, 2, list(site.nodes.values()))
+    report = runs.undo(known, known.options_as(RestoreGuests), site, 2, list(site.nodes.values()))
 
     assert (report.state, stage.world.shared.confs, stage.world.ha.resources) == (
         RunState.UNDONE,
@@ -343,7 +343,7 @@ def test_restore_releases_the_reservation_of_a_thick_old_volume_and_undo_sets_it
     site = stage.process("two").run_context()
     (known,) = journal_copies.read_runs(site).runs
 
-    runs.undo(known, runs.procedure_of(known.header, RestoreGuests), site, 2, list(site.nodes.values()))
+    runs.undo(known, known.options_as(RestoreGuests), site, 2, list(site.nodes.values()))
 
     changes = [line for node, line in stage.commands_run if node == "pve02" and line.startswith("zfs set")]
     assert changes == [f"zfs set refreservation={size} rpool/data/{OLD}" for size in ("none", 4096)]
@@ -361,7 +361,7 @@ def test_undo_of_a_guest_restore_does_not_put_the_configuration_back_while_a_zfs
     site = stage.process("two").run_context()
     (known,) = journal_copies.read_runs(site).runs
 
-    report = runs.undo(known, runs.procedure_of(known.header, RestoreGuests), site, 2, list(site.nodes.values()))
+    report = runs.undo(known, known.options_as(RestoreGuests), site, 2, list(site.nodes.values()))
 
     assert report.state is not RunState.UNDONE
     assert ("pve01", "qemu", 100) not in stage.world.shared.confs

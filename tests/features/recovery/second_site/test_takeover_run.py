@@ -149,7 +149,7 @@ def test_failed_failback_keeps_the_original_disk_and_guest_start_still_refuses_i
     run_standby_command(home.process("operator"), f"{RETURN} --no-verify")
     context = home.process("undo").run_context()
     failed = max(journal_copies.read_runs(context).runs, key=lambda known: known.header.id)
-    runs.undo(failed, runs.procedure_of(failed.header, RestoreGuests), context, 9, list(context.nodes.values()))
+    runs.undo(failed, failed.options_as(RestoreGuests), context, 9, list(context.nodes.values()))
 
     assert home.world.pools.origins("pve01")["vm-100-disk-0"] == "vm-100-disk-0 of pve01"
     assert command_report(world_of(home), "guest.start 100").refusals == ("SBY-W-0010:dr",)
