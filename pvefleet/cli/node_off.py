@@ -9,7 +9,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from pvefleet.cli.evidence.bmc import cut_power, other_node_names, require_bmc
+from pvefleet.cli.evidence.bmc import other_node_names, require_bmc, switch_power
 from pvefleet.cli.evidence.power import PowerOutcome
 from pvefleet.cli.evidence.power_off import read_power
 from pvefleet.cli.evidence.statement_journal import read_standing_statements
@@ -194,7 +194,7 @@ def _offer_power_off(fleet: Fleet, entry: NodeEntry, cluster: Cluster) -> bool:
             hint=pvefleet_step("check the cluster", TaskCall("cluster.status")),
         )
     with fleet.waits.waiting_for([f"the BMC of {name}"]):
-        outcome = cut_power(fleet, entry, bmc, cluster).outcome
+        outcome = switch_power(fleet, entry, bmc, cluster, Power.OFF).outcome
     if outcome is not PowerOutcome.OFF:
         raise Refused(
             f"the BMC has not confirmed that {name} is powered off; no guest was changed",

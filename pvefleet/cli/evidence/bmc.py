@@ -1,4 +1,4 @@
-"""Open a node's BMC as configured in hosts.toml, fetch its password, and cut the node's power with a log entry."""
+"""Open a node's BMC as configured in hosts.toml, fetch its password, and switch the node's power with a log entry."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from functools import cache
 from pathlib import Path
 
 from pvefleet.cli.evidence.power import PowerCut
-from pvefleet.cli.evidence.power_off import power_off
+from pvefleet.cli.evidence.power_off import switch_and_verify
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.advice import native_step
-from pvefleet.core.bmc import Bmc
+from pvefleet.core.bmc import Bmc, Power
 from pvefleet.core.errors import InventoryError, LocalFailure, NodeError, UsageError
 from pvefleet.core.inventory import NodeEntry, PasswordSource
 from pvefleet.core.node import Node
@@ -53,11 +53,14 @@ def other_node_names(fleet: Fleet, entry: NodeEntry) -> frozenset[str]:
     return frozenset(other.pve_name for other in entries if other.name != entry.name)
 
 
-def cut_power(fleet: Fleet, entry: NodeEntry, bmc: Bmc, cluster: Cluster) -> PowerCut:
-    """Power a node off, verify that, and log both on its peers. The caller has obtained the operator's consent."""
-    log_power_action(fleet, cluster, entry.name, f"powering off {entry.pve_name} through its BMC")
-    result = power_off(bmc, clock=fleet.environment.monotonic, pause=fleet.environment.pause)
-    log_power_action(fleet, cluster, entry.name, f"powering off {entry.pve_name}: {result.outcome.value}")
+def switch_power(
+    fleet: Fleet, entry: NodeEntry, bmc: Bmc, cluster: Cluster, wanted: Power, *, log_suffix: str = ""
+) -> PowerCut:
+    """Power a node on or off, verify that, and log both on its peers. The caller has the operator's consent."""
+    action = f"powering {wanted.value} {entry.pve_name}"
+    log_power_action(fleet, cluster, entry.name, f"{action} through its BMC{log_suffix}")
+    result = switch_and_verify(bmc, wanted, clock=fleet.environment.monotonic, pause=fleet.environment.pause)
+    log_power_action(fleet, cluster, entry.name, f"{action}: {result.outcome.value}")
     return result
 
 

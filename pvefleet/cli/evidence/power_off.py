@@ -24,26 +24,17 @@ _SUCCESS_OUTCOMES = {Power.OFF: PowerOutcome.OFF, Power.ON: PowerOutcome.ON}
 _FAILURE_OUTCOMES = {Power.OFF: PowerOutcome.STILL_ON, Power.ON: PowerOutcome.STILL_OFF}
 
 
-def power_off(bmc: Bmc, *, clock: Callable[[], float], pause: Callable[[float], None]) -> PowerCut:
-    """Power off and poll until that is verified. Raise BmcError if the command could not be sent."""
-    return switch_and_verify(bmc, bmc.off, Power.OFF, clock=clock, pause=pause)
-
-
 def switch_and_verify(
-    bmc: Bmc,
-    order: Callable[[], None],
-    wanted: Power,
-    *,
-    clock: Callable[[], float],
-    pause: Callable[[float], None],
+    bmc: Bmc, wanted: Power, *, clock: Callable[[], float], pause: Callable[[float], None]
 ) -> PowerCut:
-    """Send the power command *order*, and poll until the state *wanted* is verified.
+    """Switch the power on or off, and poll until that is verified. Raise BmcError if the command could not be sent.
 
     If the response to the command is lost, poll anyway, because the power state decides.
     """
+    switch = bmc.on if wanted is Power.ON else bmc.off
     note = ""
     try:
-        order()
+        switch()
     except OutcomeUnknown as error:
         note = error.message
     readings: list[PowerReading] = []

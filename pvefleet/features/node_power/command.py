@@ -13,7 +13,7 @@ from pvefleet.cli.change import run_context_for
 from pvefleet.cli.consent import parse_accepts, require_confirmation_text
 from pvefleet.cli.evidence import power as rules
 from pvefleet.cli.evidence import power_off
-from pvefleet.cli.evidence.bmc import cut_power, log_power_action, other_node_names, require_bmc
+from pvefleet.cli.evidence.bmc import other_node_names, require_bmc, switch_power
 from pvefleet.cli.evidence.power import PowerOutcome, PowerReport
 from pvefleet.cli.fleet import Fleet
 from pvefleet.cli.registry import view_of
@@ -60,7 +60,7 @@ def node_power(fleet: Fleet, action: str, *, confirm: str, plan: bool, accept: S
     # Check again: the operator may have taken an hour to answer.
     report, cluster = _check_return(fleet, entry, status, accepts, PowerOutcome.WOULD_ON)
     _refuse_if_blocked(report)
-    return _power_on(fleet, entry, report, cluster)
+    return _switch(fleet, entry, require_bmc(fleet, entry), report, cluster, Power.ON)
 
 
 def _check_return(
@@ -108,7 +108,8 @@ def _cycle(
         _confirm_power_on(fleet, entry, confirm)
     elif off_report.outcome is not PowerOutcome.OFF:
         return off_report
-    return _power_on(fleet, entry, replace(report, readings=off_report.readings), cluster)
+    report = replace(report, readings=off_report.readings)
+    return _switch(fleet, entry, require_bmc(fleet, entry), report, cluster, Power.ON)
 
 
 def _refuse_if_blocked(report: PowerReport) -> None:
@@ -122,15 +123,14 @@ def _confirm_power_on(fleet: Fleet, entry: NodeEntry, confirm: str) -> None:
     require_confirmation_text(entry.name, f"power on {entry.name}", confirm=confirm, environment=fleet.environment)
 
 
-def _power_on(fleet: Fleet, entry: NodeEntry, report: PowerReport, cluster: Cluster) -> PowerReport:
-    environment = fleet.environment
-    accepted_text = "".join(f"; accepted {risk.code}:{risk.subject}: {risk.reason}" for risk in report.accepted)
-    log_power_action(fleet, cluster, entry.name, f"powering on {entry.pve_name} through its BMC{accepted_text}")
-    bmc = require_bmc(fleet, entry)
-    result = power_off.switch_and_verify(bmc, bmc.on, Power.ON, clock=environment.monotonic, pause=environment.pause)
-    log_power_action(fleet, cluster, entry.name, f"powering on {entry.pve_name}: {result.outcome.value}")
-    readings = (*report.readings, *result.readings)
-    return replace(report, outcome=result.outcome, readings=readings, confirmation="", note=result.note)
+def _switch(
+    fleet: Fleet, entry: NodeEntry, bmc: Bmc, plan: PowerReport, cluster: Cluster, wanted: Power
+) -> PowerReport:
+    """Carry out the *plan*, and return it with the outcome."""
+    accepted = "".join(f"; accepted {risk.code}:{risk.subject}: {risk.reason}" for risk in plan.accepted)
+    result = switch_power(fleet, entry, bmc, cluster, wanted, log_suffix=accepted)
+    readings = (*plan.readings, *result.readings)
+    return replace(plan, outcome=result.outcome, readings=readings, confirmation="", note=result.note)
 
 
 def _read_status(fleet: Fleet, entry: NodeEntry) -> PowerReport:
@@ -162,9 +162,7 @@ def _power_off(fleet: Fleet, entry: NodeEntry, *, confirm: str, plan: bool) -> P
     if not confirm:
         cluster = fleet.facts(*providers.READS)
         _refuse_if_needed_again(entry, cluster, report.confirmation)
-    result = cut_power(fleet, entry, bmc, cluster)
-    readings = (*report.readings, *result.readings)
-    return replace(report, outcome=result.outcome, readings=readings, confirmation="", note=result.note)
+    return _switch(fleet, entry, bmc, report, cluster, Power.OFF)
 
 
 def _refuse_if_needed_again(entry: NodeEntry, cluster: Cluster, confirmed: str) -> None:

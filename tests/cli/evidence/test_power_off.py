@@ -11,8 +11,8 @@ from pvefleet.cli.evidence.power import PowerOutcome
 from pvefleet.cli.evidence.power_off import (
     POWER_TIMEOUT,
     is_power_confirmed,
-    power_off,
     read_power,
+    switch_and_verify,
     wait_between_readings,
 )
 from pvefleet.core.bmc import BmcError, Power, PowerReading
@@ -78,7 +78,7 @@ def test_the_outcome_of_a_power_off_follows_the_power_states_that_the_bmc_report
 ) -> None:
     clock = Clock()
     bmc = ScriptedBmc(clock, states)
-    result = power_off(bmc, clock=clock, pause=clock.pause)
+    result = switch_and_verify(bmc, Power.OFF, clock=clock, pause=clock.pause)
     assert (result.outcome, bmc.off_calls, result.note) == (outcome, 1, "")
     if outcome is PowerOutcome.OFF:
         assert [reading.power for reading in result.readings[-3:]] == [Power.OFF] * 3
@@ -89,14 +89,16 @@ def test_the_outcome_of_a_power_off_follows_the_power_states_that_the_bmc_report
 def test_a_power_off_is_still_verified_when_the_bmc_response_is_lost() -> None:
     clock = Clock()
     bmc = ScriptedBmc(clock, [Power.ON, Power.OFF], OutcomeUnknown("pve02", "the answer was lost"))
-    result = power_off(bmc, clock=clock, pause=clock.pause)
+    result = switch_and_verify(bmc, Power.OFF, clock=clock, pause=clock.pause)
     assert (result.outcome, result.note) == (PowerOutcome.OFF, "the answer was lost")
 
 
 def test_a_power_off_that_the_bmc_refuses_raises_without_waiting() -> None:
     clock = Clock()
     with pytest.raises(BmcError):
-        power_off(ScriptedBmc(clock, [Power.ON], BmcError("pve02", "refused")), clock=clock, pause=clock.pause)
+        switch_and_verify(
+            ScriptedBmc(clock, [Power.ON], BmcError("pve02", "refused")), Power.OFF, clock=clock, pause=clock.pause
+        )
     assert clock.paused == []
 
 
@@ -135,7 +137,7 @@ def test_a_slow_bmc_gets_time_to_confirm_the_power_off() -> None:
     clock = Clock()
     bmc = SlowBmc(clock, [Power.ON, Power.OFF])
 
-    assert power_off(bmc, clock=clock, pause=clock.pause).outcome is PowerOutcome.OFF  # type: ignore[arg-type]
+    assert switch_and_verify(bmc, Power.OFF, clock=clock, pause=clock.pause).outcome is PowerOutcome.OFF  # type: ignore[arg-type]
 
 
 def test_an_unknown_power_reading_includes_the_hint_of_the_bmc_error() -> None:
