@@ -13,7 +13,7 @@ from pvefleet.cli.fleet import Fleet
 from pvefleet.cli.registry import view_of
 from pvefleet.cli.views.output import Output
 from pvefleet.cli.views.pipes import is_stdout_pipe_closed
-from pvefleet.cli.views.present import can_redraw, present_in_place, present_next
+from pvefleet.cli.views.present import can_redraw, present, present_in_place
 from pvefleet.core.errors import ExitCode, Undelivered, UsageError
 from pvefleet.transport.environment import Environment
 
@@ -106,4 +106,4 @@ def stream_reports(reports: Iterator[_Report], fleet: Fleet, *, output: Output, 
 
 def _show(report: Any, fleet: Fleet, *, output: Output) -> bool:
     now = fleet.environment.timestamp()
-    return present_next(report, view_of, output=output, cluster=fleet.cluster, taken_at=now)
+    return present(report, view_of, output=output, one_line=True, cluster=fleet.cluster, taken_at=now)

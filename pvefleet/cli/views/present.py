@@ -39,23 +39,24 @@ def present(
     taken_at: str = "",
     out: TextIO | None = None,
     width: int | None = None,
-) -> None:
-    """Print *report* as one JSON document, through its view, or as a list of names.
+) -> bool:
+    """Print *report* as JSON, through its view, or as a list of names. Return whether the output is still read.
 
     Args:
-        one_line: print the JSON document on one line, because it ends a stream of JSON lines.
+        one_line: print the JSON document on one line, because it belongs to a stream of JSON lines.
         cluster, taken_at: values for the JSON document if the report has no such fields.
         out: standard output by default.
         width: the width of tables; the terminal's width by default.
     """
     out = out or sys.stdout
     if output is not Output.JSON:
-        _write(_text(report, views, out, output, width), out)
-        return
-    _write(_json(report, out, one_line=one_line, cluster=cluster, taken_at=taken_at), out)
+        return _write(_text(report, views, out, output, width), out)
+    parts = document(report, one_line=one_line, cluster=cluster, taken_at=taken_at)
+    has_reader = _write((_encodable(part, out) for part in parts), out)
     # A JSON document that is a list has no place for notes.
     for aside in getattr(report, "asides", ()):
         present_note(aside)
+    return has_reader
 
 
 def present_page(report: Any, page: Callable[[Any], str]) -> None:
@@ -75,14 +76,6 @@ def present_note(text: str) -> None:
         width = max(1, console(sys.stderr).width - len(lead))
         lines = [line.plain for line in wrap_prose(Text(lines[0]), width)]
     sys.stderr.write(lead + f"\n{' ' * len(lead)}".join(lines) + "\n")
-
-
-def present_next(report: Any, views: Views, *, output: Output, cluster: str = "", taken_at: str = "") -> bool:
-    """Print one report of a series, as a JSON line or through its view. Return whether the output is still read."""
-    out = sys.stdout
-    if output is Output.JSON:
-        return _write(_json(report, out, one_line=True, cluster=cluster, taken_at=taken_at), out)
-    return _write(_text(report, views, out, output), out)
 
 
 def can_redraw(output: Output) -> bool:
@@ -133,11 +126,6 @@ def _encodable(text: str, out: TextIO) -> str:
         # Non-ASCII characters can occur only inside JSON strings.
         text = "".join(char if char.isascii() else json.dumps(char)[1:-1] for char in text)
     return text
-
-
-def _json(report: Any, out: TextIO, *, one_line: bool, cluster: str, taken_at: str) -> Iterator[str]:
-    parts = document(report, one_line=one_line, cluster=cluster, taken_at=taken_at)
-    return (_encodable(part, out) for part in parts)
 
 
 def _text(

@@ -18,10 +18,10 @@ from pvefleet.cli.views.console import console as console_on
 from pvefleet.cli.views.console import print_labeled
 from pvefleet.cli.views.outlet import defer_interrupts, nonblocking_output
 from pvefleet.cli.views.present import print_event
-from pvefleet.cli.views.run import FAILED, MANY_STEPS, SUCCEEDED, phase_label
+from pvefleet.cli.views.run import FAILED, MANY_STEPS, phase_label
 from pvefleet.cli.views.untrusted_text import sanitized
 from pvefleet.core.formatting import duration, span
-from pvefleet.engine.reports.runs import RunEvent
+from pvefleet.engine.reports.runs import PASSED, RunEvent
 
 EventHandler = Callable[[RunEvent], None]
 _SPINNER = 2
@@ -29,7 +29,7 @@ _SPINNER = 2
 _BETWEEN_STEPS = Text("checking the cluster", "unseen")
 LONG_STEP = 10.0
 """Seconds after which a running step gets a start line, if the output is not a terminal."""
-_FINISHED = SUCCEEDED | FAILED
+_FINISHED = PASSED | FAILED
 _PARTS = 10
 """Without a terminal, one line is printed for each tenth of the steps."""
 
@@ -202,7 +202,7 @@ class Bar:
         else:
             self._working.discard(event.step)
             self._outcomes[event.phase] += 1
-            if event.phase not in SUCCEEDED:
+            if event.phase not in PASSED:
                 self._console.print(_result(event))
         finished = self._before + self._outcomes.total()
         failed = sum(self._outcomes[phase] for phase in FAILED)

@@ -67,7 +67,6 @@ _METHODS = {
     "may start": "may start at boot",
 }
 """Labels for the values of ``GuestMove.how``, which are fixed in JSON."""
-SUCCEEDED = PASSED
 FAILED = frozenset({"paused", "refused", "stuck"})
 _RANKS = {
     phase: rank for rank, phase in enumerate(("skipped", "already", "done", "waiting", "paused", "refused", "stuck"))

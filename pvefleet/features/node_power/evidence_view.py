@@ -5,10 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from rich.console import Console
-from rich.table import Table
 from rich.text import Text
 
-from pvefleet.cli.views.console import indented, print_labeled, shows_all_columns
+from pvefleet.cli.views.console import indented, print_labeled, shows_all_columns, table
 from pvefleet.cli.views.findings import print_findings
 from pvefleet.core.bmc import Power
 from pvefleet.core.evidence import EvidenceReport, LevelAssessment, ProbeSign, Proof
@@ -60,13 +59,11 @@ def _print_level(rung: LevelAssessment, console: Console, *, with_details: bool)
 
 
 def _print_probes(report: EvidenceReport, console: Console) -> None:
-    table = Table(box=None, pad_edge=False, header_style="title", padding=(0, 2, 0, 0))
-    for head in ("FROM", "PROBE", "TO", "RESULT", ""):
-        table.add_column(head, no_wrap=head != "")
+    probes = table("FROM", "PROBE", "TO", "RESULT", "")
     for probe in report.looks:
         sign = Text("no response" if probe.sign is ProbeSign.SILENT else probe.sign.value, _SIGN[probe.sign])
-        table.add_row(Text(probe.vantage), Text(probe_name(probe.way)), Text(probe.place), sign, Text(probe.why))
+        probes.add_row(Text(probe.vantage), Text(probe_name(probe.way)), Text(probe.place), sign, Text(probe.why))
     for reading in report.power:
         power = Text(reading.power.value, _POWER[reading.power])
-        table.add_row(Text("BMC"), Text("power"), Text(""), power, Text(reading.why))
-    console.print(table)
+        probes.add_row(Text("BMC"), Text("power"), Text(""), power, Text(reading.why))
+    console.print(probes)
