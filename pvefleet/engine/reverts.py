@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
+from pvefleet.core.grouping import grouped
 from pvefleet.engine.journal import Entry, step_history
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.reports.runs import RunState
@@ -55,9 +56,7 @@ def can_revert(lanes: Sequence[Lane], entries: Sequence[Entry]) -> bool:
 
 def forward_history(lanes: Sequence[Lane], entries: Sequence[Entry]) -> History:
     """Return the history for a resume. A step that an incomplete undo or abort has reverted is no longer finished."""
-    reverted_by: dict[str, list[str]] = {}
-    for step, revert in (pair for lane in lanes for pair in _with_reverts(lane)):
-        reverted_by.setdefault(revert.id if revert else "", []).append(step.id)
+    reverted_by = grouped((revert.id, step.id) for lane in lanes for step, revert in _with_reverts(lane) if revert)
     reverting = {entry.epoch for entry in entries if entry.goal not in (None, RunState.DONE)}
     reverted: set[str] = set()
     for entry in (entry for entry in entries if entry.step and entry.phase in (Phase.INTENT, *COMPLETED_PHASES)):

@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Any, get_args
 
 from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark
+from pvefleet.core.grouping import grouped
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.codec import decode
 from pvefleet.engine.journal import Entry, Header, run_state, step_failures, step_history, steps_with_leftovers
@@ -219,13 +220,10 @@ def _results(entries: Sequence[Entry]) -> dict[str, list[str]]:
 
 def _run_duration(entries: Sequence[Entry]) -> int | None:
     """Return the total duration of all attempts at a run. Each attempt was timed by a single clock."""
-    times: dict[int, list[datetime]] = {}
     try:
-        for entry in entries:
-            times.setdefault(entry.epoch, []).append(datetime.fromisoformat(entry.at))
-        return (
-            round(sum((max(attempt) - min(attempt)).total_seconds() for attempt in times.values())) if times else None
-        )
+        times = grouped((entry.epoch, datetime.fromisoformat(entry.at)) for entry in entries)
+        seconds = sum((max(attempt) - min(attempt)).total_seconds() for attempt in times.values())
+        return round(seconds) if times else None
     except (ValueError, TypeError):
         return None
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import groupby
 
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import ExitCode, NodeError, OutcomeUnknown, Superseded, TimedOut
+from pvefleet.core.grouping import grouped
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.remote_files import run_script
 from pvefleet.core.task_call import TaskCall
@@ -70,13 +72,8 @@ class StepExecution:
 
 def command_batches(step: ActionStep) -> list[CommandBatch]:
     """Group a step's commands into batches of consecutive commands for the same node."""
-    groups: list[CommandBatch] = []
-    for command in sorted(step.act, key=lambda command: command.node) if step.parallel else step.act:
-        if groups and groups[-1][0] == command.node:
-            groups[-1] = (command.node, (*groups[-1][1], command))
-        else:
-            groups.append((command.node, (command,)))
-    return groups
+    commands = sorted(step.act, key=lambda command: command.node) if step.parallel else step.act
+    return [(node, tuple(batch)) for node, batch in groupby(commands, key=lambda command: command.node)]
 
 
 def execute_steps(
@@ -95,10 +92,8 @@ def execute_steps(
     """
     missed: set[str] = set()
     while unfinished := [execution for execution in executions if execution.pending]:
-        batches_by_node: dict[str, list[tuple[StepExecution, CommandBatch]]] = {}
-        for execution in unfinished:
-            for batch in execution.next_batches:
-                batches_by_node.setdefault(batch[0], []).append((execution, batch))
+        due = ((execution, batch) for execution in unfinished for batch in execution.next_batches)
+        batches_by_node = grouped((batch[0], (execution, batch)) for execution, batch in due)
         nonce = context.time.nonce()
         parts = {name: [_part(*item, context) for item in batches] for name, batches in batches_by_node.items()}
         texts = {
