@@ -29,7 +29,8 @@ from pvefleet.model.runs.fired_timers import closing_fix
 from pvefleet.transport.environment import Environment
 
 _VERBS = {RunState.DONE: "resume", RunState.UNDONE: "undo", RunState.CLEANED: "abort"}
-_COMMANDS = {RunState.DONE: "run.resume", RunState.UNDONE: "run.undo", RunState.CLEANED: "run.clean --run"}
+COMMANDS = {RunState.DONE: "run.resume", RunState.UNDONE: "run.undo", RunState.CLEANED: "run.clean --run"}
+"""The command that makes an attempt with this goal."""
 _LINES_SHOWN = 5
 
 
@@ -51,7 +52,7 @@ def plan_of_review(run: KnownRun, procedure: Procedure[Any], review: Review) -> 
         abort = next(step for step in closing_fix(header.id, run.fired_timers) if step.task != "run.resume")
     return PlanReport(
         cluster=header.cluster,
-        procedure=TaskCall(_COMMANDS[review.goal]).task,
+        procedure=TaskCall(COMMANDS[review.goal]).task,
         steps=tuple(planning.planned_step(step, lane) for lane, step in review.remaining),
         findings=(),
         accepted=(),
@@ -74,7 +75,7 @@ def discard_text(targets: Iterable[Target]) -> str:
 
 def with_command_to_apply(plan: PlanReport, run: str, goal: RunState) -> PlanReport:
     """Return the result of ``--plan``, which ends with the command that carries the plan out."""
-    return plan if plan.refusals else replace(plan, next_command=TaskCall(_COMMANDS[goal], run))
+    return plan if plan.refusals else replace(plan, next_command=TaskCall(COMMANDS[goal], run))
 
 
 def obtain_consent(
@@ -93,7 +94,7 @@ def obtain_consent(
         question = f"{_VERBS[review.goal].capitalize()} {which}: {stored_summary(run, stored_procedure(run))}?"
         require_consent(question, yes=options.yes, environment=environment)
     elif not (options.confirm or environment.interactive):
-        command = TaskCall(_COMMANDS[review.goal], header.id, "--confirm", plan.confirmation)
+        command = TaskCall(COMMANDS[review.goal], header.id, "--confirm", plan.confirmation)
         raise Refused(
             f"a new confirmation is required, no changes were made: {review.new_losses[0]}",
             hint=(

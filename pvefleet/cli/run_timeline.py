@@ -5,6 +5,7 @@ from __future__ import annotations
 from pvefleet.cli.change import run_context_for
 from pvefleet.cli.fleet import Fleet
 from pvefleet.cli.runs import run_details, select_run
+from pvefleet.engine.journal_copies import read_runs
 from pvefleet.engine.reports.runs import RunNoteReport
 from pvefleet.engine.reports.timeline import NodeQuorum, QuorumPeriod, TimelineReport
 from pvefleet.engine.timeline import step_spans, unix_time
@@ -15,10 +16,11 @@ _JOURNAL_TIMEOUT = 15.0
 
 def report_run(fleet: Fleet, run: str) -> TimelineReport | RunNoteReport:
     """Return the timeline of a run; by default, of the newest run."""
-    known = select_run(fleet, run)
+    context = run_context_for(fleet)
+    known = select_run(fleet, read_runs(context), run)
     if isinstance(known, RunNoteReport):
         return known
-    report = run_details(run_context_for(fleet), known)
+    report = run_details(context, known)
     began = unix_time(known.header.started)
     ended = max([began, *(unix_time(entry.at) for entry in known.entries)])
     argv = quorum_history.journal_command(ended + 1)

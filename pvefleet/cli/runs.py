@@ -92,18 +92,14 @@ def show_run(fleet: Fleet, run: str = "") -> ShownRun | RunNoteReport:
     """Return the details of a run; by default, of the newest run."""
     context = run_context_for(fleet)
     known = journal_copies.read_runs(context)
-    selected = _select_run(fleet, known, run)
+    selected = select_run(fleet, known, run)
     if not isinstance(selected, KnownRun):
         return selected
     return run_details(context, selected, unreachable=unreachable_holders(context, known, selected))
 
 
-def select_run(fleet: Fleet, run: str) -> KnownRun | RunNoteReport:
+def select_run(fleet: Fleet, known: KnownRuns, run: str) -> KnownRun | RunNoteReport:
     """Return the run with this ID or prefix. If *run* is empty, return the newest run, or a note if there is none."""
-    return _select_run(fleet, journal_copies.read_runs(run_context_for(fleet)), run)
-
-
-def _select_run(fleet: Fleet, known: KnownRuns, run: str) -> KnownRun | RunNoteReport:
     if not run and not known.runs:
         return _note_report(fleet, known, "no runs found")
     return find_run(run_context_for(fleet), known, run) if run else known.runs[0]

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
+from pvefleet.cli.run_review import COMMANDS
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
@@ -19,9 +20,6 @@ from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.run_last_line import with_endings
 from pvefleet.facts.base import QUORUM
 from pvefleet.model.runs.open_run import down_nodes
-
-_TASKS = {RunState.DONE: "run.resume", RunState.UNDONE: "run.undo", RunState.CLEANED: "run.clean --run"}
-"""The command that repeats an attempt with this goal."""
 
 
 def with_way_on(
@@ -41,7 +39,7 @@ def with_way_on(
         return report
     goal = next((entry.goal for entry in reversed(run.entries) if entry.goal), RunState.DONE)
     advice = tuple(step for step in report.advice if step.task != "cluster.status")
-    attempt = suggest(TaskCall(_TASKS[goal], report.id))
+    attempt = suggest(TaskCall(COMMANDS[goal], report.id))
     return with_endings(replace(report, advice=advice), {Ending.NEW_ATTEMPT: (attempt,)})
 
 
