@@ -17,8 +17,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from math import inf
 
-from pvefleet.core import failure_reason
-from pvefleet.core.native_errors import specific_reason
+from pvefleet.core.failure_reason import failure_reason, last_message, specific_reason
 from pvefleet.core.node_runtime.revert_timer import FIRED
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine import queued_tasks
@@ -268,7 +267,7 @@ def first_failure(output: str) -> str:
         elif exit_line[1] == "0":
             printed.clear()
         else:
-            last = failure_reason.failure_reason(printed)
+            last = failure_reason(printed)
             why = specific_reason(last, last, printed)
             return f"{why} (exit status {exit_line[1]})" if why else f"exit status {exit_line[1]}"
     return ""
@@ -282,7 +281,7 @@ def count_ended_commands(output: str) -> int:
 def last_output_line(output: str) -> str:
     """Return the last line that a command printed in one step's output."""
     lines = [line for line in output.splitlines() if not _EXIT_LINE.fullmatch(line)]
-    return failure_reason.last_message(lines) or "no output"
+    return last_message(lines) or "no output"
 
 
 _CLUSTER = f"""\

@@ -16,7 +16,7 @@ from typing import Any
 
 from parsers.errors import ParseError
 from parsers.task_index import read_upid
-from pvefleet.core.native_errors import first_specific_error
+from pvefleet.core.failure_reason import first_specific_error
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.guests.tasks import error_lines
 from pvefleet.facts.pve import pmxcfs

@@ -14,8 +14,8 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from pvefleet.core.failure import Failure
+from pvefleet.core.failure_reason import first_specific_error
 from pvefleet.core.formatting import listed
-from pvefleet.core.native_errors import first_specific_error
 from pvefleet.core.node import Node
 from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard, journal_copies

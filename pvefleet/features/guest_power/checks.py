@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from pvefleet.core.native_errors import specific_reason
+from pvefleet.core.failure_reason import specific_reason
 from pvefleet.facts.guests.machine_states import FROZEN, RUNNING
 from pvefleet.facts.guests.tasks import GuestTask
 from pvefleet.facts.runs.detached import DetachedTask

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.failure import Failure, ObjectKind
+from pvefleet.core.failure_reason import without_long_lists
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.replication import (
     GUEST_NOT_AT_JOB_SOURCE,
@@ -37,7 +38,6 @@ from pvefleet.core.findings.replication import (
 )
 from pvefleet.core.formatting import count, span, utc_time
 from pvefleet.core.grouping import grouped
-from pvefleet.core.native_errors import without_long_lists
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.replicas.lost_disks import datasets_of_guest, lost_disk_findings, without_disks
 from pvefleet.features.replication.report import JobRow, JobState, NextRun

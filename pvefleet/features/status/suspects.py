@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from pvefleet.core.failure import Failure, ObjectKind
+from pvefleet.core.failure_reason import first_specific_error
 from pvefleet.core.finding import Finding
-from pvefleet.core.native_errors import first_specific_error
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.features.changes.describe import describe, suspect_lines
 from pvefleet.features.changes.differences import Change, Difference, node_states

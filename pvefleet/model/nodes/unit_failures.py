@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from pvefleet.core.advice import Effect, Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.failure import Failure, ObjectKind
+from pvefleet.core.failure_reason import first_specific_error
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings import ceph, ha
 from pvefleet.core.findings.catalogue import kind_by_code
@@ -17,7 +18,6 @@ from pvefleet.core.findings.node import HOSTNAME_MISMATCH
 from pvefleet.core.findings.pmxcfs import PMXCFS_NOT_RUNNING
 from pvefleet.core.findings.quorum import COROSYNC_NOT_RUNNING, QDEVICE_NOT_RUNNING
 from pvefleet.core.findings.replication import REPLICATION_OVERDUE, REPLICATION_STALLED
-from pvefleet.core.native_errors import first_specific_error
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.services import LOOP_JOURNALS, UNIT_JOURNALS, WEB_DAEMONS, JournalEntry

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.core.native_errors import specific_reason
+from pvefleet.core.failure_reason import specific_reason
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.runs.detached import TASKS, DetachedTask
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet

@@ -3,7 +3,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.failure import Failure, ObjectKind
-from pvefleet.core.native_errors import first_specific_error
+from pvefleet.core.failure_reason import first_specific_error
 from pvefleet.facts.changes.items import ItemKind, Key, Transition, plain_value
 from pvefleet.features.changes.describe import suspect_lines
 from pvefleet.features.changes.differences import Change

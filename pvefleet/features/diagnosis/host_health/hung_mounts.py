@@ -9,10 +9,10 @@ from dataclasses import replace
 from parsers.storage_cfg import Storage
 from pvefleet.core.advice import manual_step, native_step, remark
 from pvefleet.core.failure import Failure, ObjectKind
+from pvefleet.core.failure_reason import first_specific_error
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.storage import GUESTS_ON_HUNG_STORAGE, MOUNT_HANGS, STORAGE_MAY_HANG, STORAGE_NOT_ONLINE
 from pvefleet.core.formatting import listed
-from pvefleet.core.native_errors import first_specific_error
 from pvefleet.core.storage.types import directory_of, type_of
 from pvefleet.features.diagnosis.host_health.failed_probes import is_hanging
 from pvefleet.features.diagnosis.host_health.guests_at_risk import AtRisk, on_mount, on_storage
