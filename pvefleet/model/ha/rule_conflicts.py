@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from pvefleet.core.formatting import count
+from pvefleet.core.grouping import grouped
 from pvefleet.model.ha.rule_kinds import NodePriority, RuleKind
 
 RuleKey = tuple[RuleKind, str]
@@ -125,7 +126,7 @@ def companions_of_rules(active_rules: Sequence[Constraint]) -> Mapping[RuleKey, 
     Each companion maps to the listed resource with which it is kept together.
     """
     joined = merge_positive_rules(active_rules)
-    sets_of = _sets_by_guest(joined)
+    sets_of = grouped((sid, index) for index, merged in enumerate(joined) for sid in merged.guests)
     companions_by_rule = {}
     for rule in active_rules:
         first: dict[int, str] = {}
@@ -137,15 +138,6 @@ def companions_of_rules(active_rules: Sequence[Constraint]) -> Mapping[RuleKey, 
             other: sid for index, sid in first.items() for other in sorted(joined[index].guests - listed)
         }
     return companions_by_rule
-
-
-def _sets_by_guest(joined: Sequence[MergedRules]) -> Mapping[str, Sequence[int]]:
-    """Map each resource to the indexes of the sets in *joined* that contain it."""
-    indexes: dict[str, list[int]] = defaultdict(list)
-    for index, merged in enumerate(joined):
-        for sid in merged.guests:
-            indexes[sid].append(index)
-    return indexes
 
 
 _Conflicts = Iterator[tuple[Constraint, str]]
