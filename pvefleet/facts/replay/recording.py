@@ -9,8 +9,9 @@ from __future__ import annotations
 import io
 import json
 import re
-from collections.abc import Collection, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass, replace
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -50,8 +51,6 @@ _FRAME = "look.json"
 _PACKED = guest_configs.SOURCES[0].name
 _MAX_NODES = 256
 _SOURCE_NAME = re.compile(r"[a-z][a-z0-9-]*")
-_BROKEN = (ValueError, KeyError, TypeError, AttributeError, OverflowError)
-"""The errors that a frame with missing or wrong values causes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +68,32 @@ class RecordedOptions:
     named: tuple[str, ...] = ()
     rpo_seconds: float | None = None
     objectives: GuestObjectives = NO_OBJECTIVES
+
+
+@contextmanager
+def writing_to(folder: Path) -> Iterator[None]:
+    """Turn a failed write to the recording in *folder* into a UsageError."""
+    try:
+        yield
+    except OSError as error:
+        raise UsageError(f"cannot record to {folder}: {error.strerror or error}") from error
+
+
+@contextmanager
+def replaying(folder: Folder, expected: str = "recording") -> Iterator[None]:
+    """Turn a failed read of *folder*, and the errors that missing or wrong values cause, into a UsageError."""
+    try:
+        yield
+    except OSError as error:
+        raise UsageError(f"cannot replay {folder}: {error.strerror or error}") from error
+    except (ValueError, KeyError, TypeError, AttributeError, OverflowError) as error:
+        raise UsageError(f"{folder} is not a valid {expected}: {error}") from error
+
+
+def require_format(folder: Folder, frame: dict[str, Any], supported: int) -> None:
+    """Raise UsageError unless the *frame* of the recording in *folder* has the *supported* format."""
+    if frame["format"] != supported:
+        raise UsageError(f"the recording in {folder} has an unsupported format ({frame['format']})")
 
 
 def create_directory(folder: Path) -> None:
@@ -100,12 +125,10 @@ def save(
 
     See :class:`RecordedOptions` for the other arguments.
     """
-    try:
+    with writing_to(folder):
         create_directory(folder)
         for name, data in _files(raw_facts, named, rpo_seconds, objectives).items():
             write_file(folder / name, data)
-    except OSError as error:
-        raise UsageError(f"cannot record to {folder}: {error.strerror or error}") from error
 
 
 def as_zip(raw_facts: RawFacts, *, rpo_seconds: float | None) -> bytes:
@@ -159,7 +182,7 @@ def recorded_options(folder: Folder) -> RecordedOptions:
     """Return the settings with which *folder* was recorded, or the defaults if it does not contain a poll."""
     if not is_recording(folder):
         return RecordedOptions()
-    try:
+    with replaying(folder):
         frame = limits.read_frame(folder / _FRAME)
         return RecordedOptions(
             nodes=_nodes(frame),
@@ -167,10 +190,6 @@ def recorded_options(folder: Folder) -> RecordedOptions:
             rpo_seconds=None if frame.get("rpo_seconds") is None else float(frame["rpo_seconds"]),
             objectives=_objectives(frame.get("objectives", {})),
         )
-    except OSError as error:
-        raise UsageError(f"cannot replay {folder}: {error.strerror or error}") from error
-    except _BROKEN as error:
-        raise UsageError(f"{folder} is not a valid recording: {error}") from error
 
 
 def _objectives(recorded: dict[str, Any]) -> GuestObjectives:
@@ -185,10 +204,8 @@ def _objectives(recorded: dict[str, Any]) -> GuestObjectives:
 
 def add_output(folder: Path, node: str, source: str, data: bytes) -> None:
     """Add the output of one more command on *node* to a recording."""
-    try:
+    with writing_to(folder):
         write_file(folder / node / f"{source}.out", data)
-    except OSError as error:
-        raise UsageError(f"cannot record to {folder}: {error.strerror or error}") from error
 
 
 def add_advice_sections(folder: Path, sections: Collection[Section], answers: Mapping[str, Answers]) -> None:
@@ -196,7 +213,7 @@ def add_advice_sections(folder: Path, sections: Collection[Section], answers: Ma
     files: dict[str, bytes] = {}
     changes = (own.by_name.get("changes") for own in answers.values())
     redactor = Redactor(common_files(answer.stdout for answer in changes if answer))
-    try:
+    with writing_to(folder):
         frame = limits.read_frame(folder / _FRAME)
         frame["advice_sections"] = sorted({*frame.get("advice_sections", ()), *(section.name for section in sections)})
         for node in frame["nodes"]:
@@ -204,8 +221,6 @@ def add_advice_sections(folder: Path, sections: Collection[Section], answers: Ma
                 node["exits"] |= _save_answers(files, redactor, node["name"], answers[node["name"]].by_name)
         for name, data in (files | {_FRAME: json.dumps(frame, indent=2).encode() + b"\n"}).items():
             write_file(folder / name, data)
-    except OSError as error:
-        raise UsageError(f"cannot record to {folder}: {error.strerror or error}") from error
 
 
 def added_output(folder: Path, node: str, source: str) -> bytes | None:
@@ -217,10 +232,9 @@ def added_output(folder: Path, node: str, source: str) -> bytes | None:
 
 def load(folder: Folder, wanted: frozenset[Section]) -> RawFacts:
     """Return the facts recorded in *folder*. A *wanted* section or a source that it lacks replays as unknown."""
-    try:
+    with replaying(folder):
         frame = limits.read_frame(folder / _FRAME)
-        if frame["format"] != _FORMAT:
-            raise UsageError(f"the recording in {folder} has an unsupported format ({frame['format']})")
+        require_format(folder, frame, _FORMAT)
         nodes = _nodes(frame)
         _require_within_limits(folder, frame)
         datetime.fromisoformat(frame["taken_at"])
@@ -241,10 +255,6 @@ def load(folder: Folder, wanted: frozenset[Section]) -> RawFacts:
             outcomes=tuple(_load_node(folder, node) for node in frame["nodes"]),
             not_recorded=tuple(sorted(section.name for section in missing)),
         )
-    except OSError as error:
-        raise UsageError(f"cannot replay {folder}: {error.strerror or error}") from error
-    except _BROKEN as error:
-        raise UsageError(f"{folder} is not a valid recording: {error}") from error
 
 
 def _section_named(name: str, wanted: frozenset[Section]) -> Section:
@@ -265,9 +275,7 @@ def _nodes(frame: dict[str, Any]) -> tuple[tuple[str, str], ...]:
 def _save_node(
     files: dict[str, bytes], redactor: Redactor, name: str, pve_name: str, outcome: Outcome[NodeReading]
 ) -> dict[str, Any]:
-    frame: dict[str, Any] = {"name": name, "pve_name": pve_name, "seconds": outcome.seconds, "via": outcome.via}
-    if outcome.error is not None:
-        frame["error"] = error_frame(outcome.error)
+    frame = {"name": name, "pve_name": pve_name, **outcome_frame(outcome)}
     reading = outcome.value
     if reading is not None:
         frame |= {
@@ -293,25 +301,21 @@ def _save_answers(
 
 
 def _load_node(folder: Folder, frame: dict[str, Any]) -> Outcome[NodeReading]:
-    name = str(frame["name"])
-    if "/" in name or name.startswith("."):
-        raise ValueError(f"{name!r} is not a valid node name")
-    error = error_from_frame(name, frame["error"]) if "error" in frame else None
-    reading = None
-    if "exits" in frame:
-        place = folder / name
-        by_name = {
-            source: Answer(
-                exit=exit_ if isinstance(exit_, int) else None,
-                stdout=current_form(source, limits.read(place / f"{source}.out")),
-                stderr=limits.read(place / f"{source}.err"),
-                skipped=exit_ == "skipped",
-            )
-            for source, exit_ in frame["exits"].items()
-        }
-        answers = Answers(with_unit_states(by_name), float(frame["began"]), float(frame["ended"]), missing=NOT_KEPT)
-        reading = NodeReading(answers, float(frame["sent"]), float(frame["received"]))
-    return Outcome(name, reading, error, float(frame["seconds"]), str(frame["via"]))
+    outcome = outcome_from_frame(frame)
+    if "exits" not in frame:
+        return outcome
+    place = folder / outcome.node
+    by_name = {
+        source: Answer(
+            exit=exit_ if isinstance(exit_, int) else None,
+            stdout=current_form(source, limits.read(place / f"{source}.out")),
+            stderr=limits.read(place / f"{source}.err"),
+            skipped=exit_ == "skipped",
+        )
+        for source, exit_ in frame["exits"].items()
+    }
+    answers = Answers(with_unit_states(by_name), float(frame["began"]), float(frame["ended"]), missing=NOT_KEPT)
+    return replace(outcome, value=NodeReading(answers, float(frame["sent"]), float(frame["received"])))
 
 
 def _require_within_limits(folder: Folder, frame: dict[str, Any]) -> None:
@@ -328,6 +332,21 @@ def _require_within_limits(folder: Folder, frame: dict[str, Any]) -> None:
     limits.require_at_most(sum(map(limits.size_of, files)), limits.MAX_CONFIGS, f"{_PACKED}.out in {folder}")
     size += limits.unpacked_size(limits.read(file).partition(b"\n")[2] for file in files)
     limits.require_at_most(size, limits.MAX_UNPACKED, f"the unpacked size of {folder}")
+
+
+def outcome_frame(outcome: Outcome[Any]) -> dict[str, Any]:
+    """Serialize the duration, the route and the error of *outcome*."""
+    error = {} if outcome.error is None else {"error": error_frame(outcome.error)}
+    return {"seconds": outcome.seconds, "via": outcome.via, **error}
+
+
+def outcome_from_frame(frame: dict[str, Any]) -> Outcome[Any]:
+    """Rebuild a node's outcome without its value. The node's name is safe to use as a directory name."""
+    name = str(frame["name"])
+    if "/" in name or name.startswith("."):
+        raise ValueError(f"{name!r} is not a valid node name")
+    error = error_from_frame(name, frame["error"]) if "error" in frame else None
+    return Outcome(name, None, error, float(frame["seconds"]), str(frame["via"]))
 
 
 def error_frame(error: NodeError) -> dict[str, Any]:

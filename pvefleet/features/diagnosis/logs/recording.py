@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +15,7 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.fingerprint import majority_fingerprint
 from pvefleet.core.node import MAX_OUTPUT_BYTES, Outcome
 from pvefleet.facts.replay import file_limits as limits
-from pvefleet.facts.replay.recording import create_directory, error_frame, error_from_frame, write_file
+from pvefleet.facts.replay import recording
 from pvefleet.features.diagnosis.logs.journals import LogAnswer, LogPoll, LogQuery
 
 _FORMAT = 1
@@ -25,8 +25,8 @@ _EMPTY_ENTRY = b'{"__REALTIME_TIMESTAMP": "0", "MESSAGE": ""}\n'
 
 def save(query: LogQuery, poll: LogPoll, directory: Path) -> None:
     """Write the nodes' responses to *directory*, which must be empty or missing."""
-    try:
-        create_directory(directory)
+    with recording.writing_to(directory):
+        recording.create_directory(directory)
         nodes = [_save_node(outcome, directory, query.lines) for outcome in poll.answers]
         cluster = majority_fingerprint([outcome.value.fingerprint for outcome in poll.answers if outcome.value])
         frame = {
@@ -37,17 +37,14 @@ def save(query: LogQuery, poll: LogPoll, directory: Path) -> None:
             "asked": asdict(query),
             "nodes": nodes,
         }
-        write_file(directory / _FRAME, json.dumps(frame, indent=2).encode() + b"\n")
-    except OSError as error:
-        raise UsageError(f"cannot record to {directory}: {error.strerror or error}") from error
+        recording.write_file(directory / _FRAME, json.dumps(frame, indent=2).encode() + b"\n")
 
 
 def load(directory: Path, query: LogQuery) -> LogPoll:
     """Load the nodes' responses from *directory*. The recording must have been made with the query *query*."""
-    try:
+    with recording.replaying(directory, "recording of cluster.logs"):
         frame = limits.read_frame(directory / _FRAME)
-        if frame["format"] != _FORMAT:
-            raise UsageError(f"the recording in {directory} has an unsupported format ({frame['format']})")
+        recording.require_format(directory, frame, _FORMAT)
         options = frame["asked"]
         recorded = LogQuery(tuple(options["units"]), str(options["since"]), str(options["grep"]), int(options["lines"]))
         if query != recorded:
@@ -58,24 +55,18 @@ def load(directory: Path, query: LogQuery) -> LogPoll:
             )
         answers = tuple(_load_node(directory, node) for node in frame["nodes"])
         return LogPoll(answers, str(frame.get("cluster", "")), str(frame.get("taken_at", "")))
-    except OSError as error:
-        raise UsageError(f"cannot replay {directory}: {error.strerror or error}") from error
-    except (ValueError, KeyError, TypeError, AttributeError, OverflowError) as error:
-        raise UsageError(f"{directory} is not a valid recording of cluster.logs: {error}") from error
 
 
 def _save_node(outcome: Outcome[LogAnswer], root: Path, max_lines: int) -> dict[str, Any]:
-    frame: dict[str, Any] = {"name": outcome.node, "seconds": outcome.seconds, "via": outcome.via}
-    if outcome.error is not None:
-        frame["error"] = error_frame(outcome.error)
+    frame = {"name": outcome.node, **recording.outcome_frame(outcome)}
     answer = outcome.value
     if answer is not None:
         directory = root / outcome.node
-        write_file(directory / "journal.out", b"")
+        recording.write_file(directory / "journal.out", b"")
         with (directory / "journal.out").open("wb") as file:
             file.writelines(_requested_lines(answer, max_lines))
         answer.output.seek(0)
-        write_file(directory / "journal.err", answer.stderr)
+        recording.write_file(directory / "journal.err", answer.stderr)
         frame |= {"exit": answer.exit, "sent": answer.sent, "received": answer.received}
         frame["newest_first"] = answer.newest_first
     return frame
@@ -92,22 +83,20 @@ def _requested_lines(answer: LogAnswer, max_lines: int) -> Iterator[bytes]:
 
 
 def _load_node(root: Path, frame: dict[str, Any]) -> Outcome[LogAnswer]:
-    name = str(frame["name"])
-    if "/" in name or name.startswith("."):
-        raise ValueError(f"{name!r} is not a valid node name")
-    error = error_from_frame(name, frame["error"]) if "error" in frame else None
-    answer = None
-    if "exit" in frame:
-        for file in (root / name / "journal.out", root / name / "journal.err"):
-            if not file.is_file():
-                raise ValueError(f"{name}/{file.name} is missing")
-            limits.require_at_most(limits.size_of(file), MAX_OUTPUT_BYTES, file)
-        answer = LogAnswer(
-            exit=int(frame["exit"]),
-            output=(root / name / "journal.out").open("rb"),
-            stderr=(root / name / "journal.err").read_bytes(),
-            sent=float(frame["sent"]),
-            received=float(frame["received"]),
-            newest_first=frame.get("newest_first", False) is True,
-        )
-    return Outcome(name, answer, error, float(frame["seconds"]), str(frame["via"]))
+    outcome = recording.outcome_from_frame(frame)
+    if "exit" not in frame:
+        return outcome
+    output, stderr = root / outcome.node / "journal.out", root / outcome.node / "journal.err"
+    for file in (output, stderr):
+        if not file.is_file():
+            raise ValueError(f"{outcome.node}/{file.name} is missing")
+        limits.require_at_most(limits.size_of(file), MAX_OUTPUT_BYTES, file)
+    answer = LogAnswer(
+        exit=int(frame["exit"]),
+        output=output.open("rb"),
+        stderr=stderr.read_bytes(),
+        sent=float(frame["sent"]),
+        received=float(frame["received"]),
+        newest_first=frame.get("newest_first", False) is True,
+    )
+    return replace(outcome, value=answer)

@@ -68,10 +68,8 @@ class Inquiry:
 def save_inquiry(folder: Path, inquiry: Inquiry) -> None:
     """Add *inquiry* to the recording in *folder*."""
     frame = json.dumps({"format": _FORMAT, **asdict(inquiry)}, indent=1).encode() + b"\n"
-    try:
+    with recording.writing_to(folder):
         recording.write_file(folder / _FRAME, frame)
-    except OSError as error:
-        raise UsageError(f"cannot record to {folder}: {error.strerror or error}") from error
 
 
 def load_inquiry(folder: Path) -> Inquiry:
@@ -79,19 +77,14 @@ def load_inquiry(folder: Path) -> Inquiry:
     if not (folder / _FRAME).exists():
         hint = "pass a directory that was created with node.why --record"
         raise UsageError(f"cannot replay {folder}: {_FRAME} is missing", hint=hint)
-    try:
+    with recording.replaying(folder, "recording of node.why"):
         # A long event log exceeds the limit of other frames.
         frame = file_limits.json_object(file_limits.read_stream(folder / _FRAME))
-        if frame["format"] != _FORMAT:
-            raise UsageError(f"the recording in {folder} has an unsupported format ({frame['format']})")
+        recording.require_format(folder, frame, _FORMAT)
         if (node := str(frame["node"])) not in dict(recording.recorded_options(folder).nodes):
             raise ValueError(f"it has no facts of {node[:80]}")
         bmc = None if frame["bmc"] is None else _bmc_answer(frame["bmc"])
         return Inquiry(node, max(1, int(frame["boots"])), bmc, _time(frame["now"]))
-    except OSError as error:
-        raise UsageError(f"cannot replay {folder}: {error.strerror or error}") from error
-    except (ValueError, KeyError, TypeError, AttributeError, OverflowError) as error:
-        raise UsageError(f"{folder} is not a valid recording of node.why: {error}") from error
 
 
 def save_round(folder: Path, name: str, cluster: Cluster, outcomes: Sequence[Outcome[NodeReading]]) -> None:
@@ -106,10 +99,8 @@ def save_round(folder: Path, name: str, cluster: Cluster, outcomes: Sequence[Out
         nodes=tuple((outcome.node, pve_names[outcome.node]) for outcome in outcomes),
         outcomes=tuple(map(_redacted, outcomes)),
     )
-    try:
+    with recording.writing_to(folder):
         (folder / _ROUNDS).mkdir(mode=0o700, exist_ok=True)
-    except OSError as error:
-        raise UsageError(f"cannot record to {folder}: {error.strerror or error}") from error
     recording.save(raw_facts, folder / _ROUNDS / name)
 
 
