@@ -17,7 +17,6 @@ from pvefleet.core.failure import Failure
 from pvefleet.core.failure_reason import first_specific_error
 from pvefleet.core.formatting import listed
 from pvefleet.core.node import Node
-from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard, journal_copies
 from pvefleet.engine.codec import encode
 from pvefleet.engine.journal import FAILURES, Entry
@@ -77,7 +76,7 @@ def _append(scheduler: Scheduler, holders: Sequence[Node], failures: Sequence[St
     with suppress(OSError):
         journal_copies.append_entries(context.runs_dir, scheduler.lease.run, [entry])
     script, arguments = guard.annotate_script(entry.line), scheduler.lease.arguments(2)
-    context.on_nodes(lambda node: run_script(node, script, *arguments, timeout=_WRITE_TIMEOUT), holders, _WRITE_TIMEOUT)
+    context.run_script(holders, script, *arguments, timeout=_WRITE_TIMEOUT)
 
 
 @dataclass
@@ -100,21 +99,17 @@ class _Collector:
         return [node for node in self.scheduler.holders if node.name not in missed]
 
     @cached_property
-    def _entries(self) -> tuple[Entry, ...]:
-        return *self.scheduler.past, *self.scheduler.entries
-
-    @cached_property
     def _with_earlier_entries(self) -> tuple[Entry, ...]:
         context = replace(self.scheduler.context, nodes={node.name: node for node in self.holders})
         others = (run for run in journal_copies.read_runs(context).runs if run.header.id != self.scheduler.lease.run)
         earlier = [run for run in others if not run.is_runbook][::-1]
-        return *(entry for run in earlier for entry in run.entries), *self._entries
+        return *(entry for run in earlier for entry in run.entries), *self.scheduler.journal
 
     def from_journal(self, stop: Stopped) -> StepFailure:
         """Return what is known without another poll."""
-        step = stop.step.id
+        step, journal = stop.step.id, self.scheduler.journal
         nodes = step_nodes(stop.step, stop.why, self.scheduler.context.nodes)
-        repeated = acted_twice(step, self._entries) or seconds_since_same_failure(step, self._entries) is not None
+        repeated = acted_twice(step, journal) or seconds_since_same_failure(step, journal) is not None
         unreachable = tuple(node for node in nodes if node in self._unreachable)
         return StepFailure(step, nodes=nodes, unreachable=unreachable, repeated=repeated)
 
@@ -156,18 +151,16 @@ class _Collector:
         return known
 
     def _seconds_since_intent(self, step: str) -> int:
-        intents = (entry for entry in reversed(self._entries) if entry.step == step and entry.phase == Phase.INTENT)
-        began = next(intents, self._entries[0]).at
+        journal = self.scheduler.journal
+        intents = (entry for entry in reversed(journal) if entry.step == step and entry.phase == Phase.INTENT)
+        began = next(intents, journal[0]).at
         return max(0, unix_time(self.scheduler.context.time.timestamp()) - unix_time(began)) + _JOURNAL_MARGIN
 
     def _run_probe(self, probe: Probe) -> list[str]:
-        def run(node: Node) -> list[str]:
-            script = f'{guard.SET_ENVIRONMENT}exec "$@" 2>&1\n'
-            return run_script(node, script, *probe.argv, timeout=_PROBE_TIMEOUT).text.splitlines()
-
+        script = f'{guard.SET_ENVIRONMENT}exec "$@" 2>&1\n'
         nodes = [node for node in self.holders if node.name == probe.node]
-        outcomes = self.scheduler.context.on_nodes(run, nodes, _PROBE_TIMEOUT)
-        return [line for outcome in outcomes for line in outcome.value or ()]
+        outcomes = self.scheduler.context.run_script(nodes, script, *probe.argv, timeout=_PROBE_TIMEOUT)
+        return [line for outcome in outcomes if outcome.value for line in outcome.value.text.splitlines()]
 
     def _with_suspects(self, known: StepFailure, failure: Failure, first_task_ended_at: float) -> StepFailure:
         cluster = self.observe(frozenset({CHANGES}))

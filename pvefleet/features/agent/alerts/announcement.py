@@ -11,7 +11,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
 from pvefleet.core.node import Node
-from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard
 from pvefleet.engine.codec import decode, encode
 from pvefleet.engine.expected_findings import Expected
@@ -92,11 +91,8 @@ class Announcer:
             return
         self._last, self._last_at, self._number = content, now, self._number + 1
         script = guard.announce_script(json.dumps(encode(Announcement(self.lease.epoch, self._number, expected))))
-        self.context.on_nodes(
-            lambda node: run_script(node, script, *self.lease.arguments(), timeout=_WRITE_TIMEOUT),
-            [node for node in holders if node.name not in self._unresponsive],
-            _WRITE_TIMEOUT,
-        )
+        responsive = [node for node in holders if node.name not in self._unresponsive]
+        self.context.run_script(responsive, script, *self.lease.arguments(), timeout=_WRITE_TIMEOUT)
 
     def _follow(self, effects: Sequence[Effect], now: float) -> None:
         before, self._deadlines = self._deadlines, {}
