@@ -10,12 +10,11 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 
 from parsers import journal_json, pmxcfs_clusterlog
-from parsers.errors import ParseError
 from pvefleet.core.bmc import BmcLog
 from pvefleet.core.ipmi_sel import LIST_EVENTS, READ_CLOCK, parse_sel
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.pve import database_error
-from pvefleet.facts.sources import Source, read_once
+from pvefleet.facts.sources import Source, expecting, read_once
 from pvefleet.features.diagnosis.reboot_cause import filter_program, messages
 from pvefleet.features.diagnosis.reboot_cause.report import Event, Origin
 from pvefleet.features.diagnosis.sources.kernel_messages import KEYWORDS
@@ -153,14 +152,12 @@ class Pstore:
 
 def parse_boots(text: str) -> tuple[Boot, ...]:
     """Parse ``journalctl --list-boots -o json``, oldest first."""
-    try:
+    with expecting("boots", "expected a JSON list of boots", text):
         rows = json.loads(text) if text.strip() else []
         boots = tuple(Boot(row["boot_id"], row["first_entry"] / 1e6, row["last_entry"] / 1e6) for row in rows)
-        if all(re.fullmatch(r"[0-9a-f]{32}", boot.id) for boot in boots):
-            return boots
-    except (ValueError, KeyError, TypeError):
-        pass
-    raise ParseError("boots", "expected a JSON list of boots", excerpt=text[:80])
+        if not all(re.fullmatch(r"[0-9a-f]{32}", boot.id) for boot in boots):
+            raise ValueError("invalid boot ID")
+        return boots
 
 
 def parse_journal(text: str, *, node: str, origin: Origin, shift: float) -> tuple[Event, ...]:

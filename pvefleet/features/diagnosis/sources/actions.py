@@ -5,11 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from parsers import task_index
-from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Answers, Source, read_once
+from pvefleet.facts.sources import Answers, Source, expecting, read_once
 
 UPDATE = "update"
 """The type of an action from the cluster log. ``qm set`` and most edits in the web interface start no task."""
@@ -62,20 +61,16 @@ def _parse_tasks(text: str, now: float) -> tuple[GuestAction, ...]:
     for line in text.splitlines():
         name, *rest = line.split(" ")
         upid = task_index.read_upid(name)
-        try:
+        with expecting("guest-action-tasks", "invalid end time", line):
             # "active" may still list a task as running that "index" lists as finished.
             ended[upid] = int(rest[-1], 16) if rest else ended.get(upid, now)
-        except ValueError as error:
-            raise ParseError("guest-action-tasks", "invalid end time", excerpt=line[:80]) from error
     return tuple(GuestAction(upid.type, upid.id, upid.user, upid.starttime, end) for upid, end in ended.items())
 
 
 def _parse_updates(text: str) -> tuple[GuestAction, ...]:
-    try:
+    with expecting("guest-updates", "expected a time, a VMID and a user", text):
         rows = [line.split(" ") for line in text.splitlines()]
         return tuple(GuestAction(UPDATE, vmid, user, int(at), int(at)) for at, vmid, user in rows)
-    except ValueError as error:
-        raise ParseError("guest-updates", "expected a time, a VMID and a user", excerpt=text[:80]) from error
 
 
 def _tasks(answers: Answers) -> Seen[tuple[GuestAction, ...]]:

@@ -7,9 +7,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from parsers.errors import ParseError
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source
+from pvefleet.facts.sources import Source, expecting
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,10 +42,8 @@ _READ = "lsblk -J -e 7,230 -o NAME,KNAME,TYPE,FSTYPE,LABEL,MOUNTPOINT,SERIAL,WWN
 
 
 def _disks(text: str) -> tuple[BlockDevice, ...]:
-    try:
+    with expecting("lsblk", "expected a JSON list of block devices", text):
         return tuple(map(_device, json.loads(text)["blockdevices"])) if text.strip() else ()
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise ParseError("lsblk", "expected a JSON list of block devices", excerpt=text[:80]) from error
 
 
 def _device(entry: dict[str, Any]) -> BlockDevice:

@@ -7,12 +7,11 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from parsers.errors import ParseError
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
 from pvefleet.facts.probes import MARKER_PREFIX, split_probes, with_probes
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, expecting
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,10 +93,8 @@ def _read_smart(probes: Answers, name: str) -> Seen[Smart]:
 
 
 def _smart(text: str) -> Smart:
-    try:
+    with expecting("smartctl", "expected the JSON document of smartctl", text):
         return _smart_record(json.loads(text))
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise ParseError("smartctl", "expected the JSON document of smartctl", excerpt=text[:80]) from error
 
 
 def _smart_record(document: Any) -> Smart:

@@ -6,9 +6,8 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from parsers.errors import ParseError
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source
+from pvefleet.facts.sources import Source, expecting
 
 HIGH_IO_PERCENT = 30
 
@@ -74,7 +73,7 @@ def _parse(text: str) -> Pressure:
     for line in text.splitlines():
         path, _, content = line.partition(":")
         words = content.split()
-        try:
+        with expecting("/proc/pressure", "expected pressure, memory or disk figures", line):
             if path == "/proc/meminfo":
                 memory[words[0]] = int(words[1]) * 1024
             elif path == "/proc/uptime":
@@ -86,8 +85,6 @@ def _parse(text: str) -> Pressure:
                 stalls[path] = Stalled(float(stall[1]), float(stall[2]))
             else:
                 raise ValueError(line)
-        except (ValueError, IndexError):
-            raise ParseError("/proc/pressure", "expected pressure, memory or disk figures", excerpt=line[:80]) from None
     seconds = times[-1] - times[0] if times else 0.0
     return Pressure(
         memory=stalls.get("/proc/pressure/memory", Stalled()),

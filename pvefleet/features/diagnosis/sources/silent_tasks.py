@@ -11,9 +11,8 @@ import shlex
 from dataclasses import dataclass
 
 from parsers import task_index
-from parsers.errors import ParseError
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source
+from pvefleet.facts.sources import Source, expecting
 from pvefleet.facts.task_logs import OPTIONS_FOLLOW
 
 MIN_SILENT_SECONDS = 60
@@ -134,7 +133,7 @@ class SilentTask:
 
 
 def _task(line: str) -> SilentTask:
-    try:
+    with expecting("silent-tasks", "expected the sample of a task", line):
         row = json.loads(line)
         upid = task_index.read_upid(row["upid"])
         backup = _BACKUP_OF.search(row["backup"])
@@ -147,8 +146,6 @@ def _task(line: str) -> SilentTask:
             is_working=row["ticks"] > _MAX_IDLE_TICKS or row["bytes"] > _MAX_IDLE_BYTES,
             blocked=tuple(BlockedProcess(int(pid), str(name), str(wait)) for pid, name, wait in row["blocked"]),
         )
-    except (ValueError, KeyError, TypeError, AttributeError):
-        raise ParseError("silent-tasks", "expected the sample of a task", excerpt=line[:80]) from None
 
 
 SILENT_TASKS = section_of(
