@@ -16,7 +16,6 @@ from pvefleet.features.diagnosis.sources.boot_system import (
     FstabEntry,
     OrderingCycle,
 )
-from pvefleet.features.guests.needs import needs_from_config
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 
@@ -121,7 +120,7 @@ def guest_findings(cluster: Cluster, node: str) -> Iterator[Finding]:
         guest
         for guest in cluster.guests
         if guest.node == node and guest.state is GuestState.RUNNING and guest.ha_managed.is_no
-        if guest.conf is not None and not needs_from_config(guest.vmid, guest.type, guest.conf, {}).onboot
+        if guest.starts_at_boot.is_no
     ]
     if guests:
         vmids = [guest.vmid for guest in guests]
