@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import shutil
-import time
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -54,10 +53,11 @@ def test_alerts_queued_by_an_earlier_release_are_delivered_unchanged(
     root, sent = copy_node(release, tmp_path), []
     files = sorted(below(root, ALERTS_DIRECTORY).glob("*/*.json"))
     queued = [(path.parent.name, json.loads(path.read_text())) for path in files]
-    outbox = Outbox(load_settings(below(root, SETTINGS_FILE)), time.time, below(root, ALERTS_DIRECTORY))
+    # The clock is after every stored retry time.
+    outbox = Outbox(load_settings(below(root, SETTINGS_FILE)), lambda: 2**32, below(root, ALERTS_DIRECTORY))
     monkeypatch.setattr(outbox, "send", lambda channel, document: sent.append((channel, document)) or Attempt())
 
-    outbox.flush(ignore_backoff=True)
+    outbox.flush()
 
     # The channels are delivered in parallel, each in its own order.
     assert sorted(sent, key=lambda message: message[0]) == queued != []

@@ -46,14 +46,14 @@ class Watcher:
     def snapshot(self) -> Snapshot:
         """Check the cluster now."""
         facts = facts_of(self.world, checked_sections())
+        report = check_report(facts, waivers=self.waivers)
         snapshot = take_snapshot(
             facts,
-            check_report(facts, waivers=self.waivers),
+            replace(report, findings=(*report.findings, *self.raised)),
             observer=self.observer,
             at=NOW + self.seconds + self.clock,
             announcements=self.announcements,
             runbooks=self.runbooks,
-            raised=self.raised,
         )
         return replace(snapshot, uptimes={self.boot: self.seconds})
 

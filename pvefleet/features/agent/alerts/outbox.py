@@ -74,10 +74,10 @@ class Outbox:
         """Check whether any message is waiting for delivery."""
         return any(self._queue(channel) or self._unstored[channel] for channel in self._channels)
 
-    def flush(self, *, ignore_backoff: bool = False) -> tuple[str, ...]:
+    def flush(self) -> tuple[str, ...]:
         """Deliver the queues in parallel, each until its first failure. Takes at most 15 s plus one attempt."""
         with ThreadPoolExecutor(len(_QUEUED)) as pool:
-            return tuple(pool.map(lambda channel: self._flush(channel, ignore_backoff), self._channels))
+            return tuple(pool.map(self._flush, self._channels))
 
     def heartbeat(self) -> str:
         """Request the heartbeat URL, if there is one. It is never queued: a late heartbeat would hide an outage."""
@@ -126,11 +126,11 @@ class Outbox:
         assert settings.command is not None
         return run_hook(settings.command, document)
 
-    def _flush(self, channel: Channel, ignore_backoff: bool) -> str:
+    def _flush(self, channel: Channel) -> str:
         unstored, error = self._unstored[channel], ""
         deadline = time.monotonic() + _FLUSH_SECONDS
         with self._exclusive(channel) as acquired:
-            due = acquired and (ignore_backoff or bool(unstored) or self._is_due(channel))
+            due = acquired and (bool(unstored) or self._is_due(channel))
             while due and time.monotonic() < deadline and ((queue := self._queue(channel)) or unstored):
                 document = _read_message(queue[0]) if queue else unstored[0]
                 if document is None:

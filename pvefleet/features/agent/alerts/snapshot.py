@@ -81,27 +81,22 @@ def take_snapshot(
     at: float,
     announcements: Sequence[AnnouncementCopy] = (),
     runbooks: Sequence[RunbookCopy] = (),
-    raised: Sequence[Finding] = (),
     runs: Sequence[KnownRun] = (),
 ) -> Snapshot:
-    """Return the snapshot of a check. *raised* are further findings that become alerts whatever their severity.
-
-    *runs* are needed only while endangered data is watched.
-    """
+    """Return the snapshot of a check. *runs* are needed only while endangered data is watched."""
     locate = _Locator(cluster)
     checked = with_run_liveness(cluster, report.findings, announcements)
     open_ = [locate(finding) for finding in checked if finding.severity is not Severity.INFO]
-    open_ += map(locate, (*raised, *stopped_runbook_findings(runbooks, has_open_run=bool(cluster.leases))))
+    open_ += map(locate, stopped_runbook_findings(runbooks, has_open_run=bool(cluster.leases)))
     waived = [locate(waived.finding) for waived in report.waived]
     expected = tuple(expected_now(cluster, announcements))
     unexpected = {located.key for located in open_ if not is_expected(located, expected)}
-    machines = list(cluster.machines.values())
     quorate = any(part.quorate for part in cluster.membership.partitions)
     return Snapshot(
         cluster=report.cluster,
         observer=observer,
         at=at,
-        uptimes={machine.boot_id: machine.uptime for machine in machines},
+        uptimes={machine.boot_id: machine.uptime for machine in cluster.machines.values()},
         findings=(*open_, *waived),
         silenced=frozenset(located.key for located in (*open_, *waived)) - unexpected,
         nodes=frozenset(node.name for node in cluster.nodes),

@@ -12,7 +12,6 @@ from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.findings.ha import FENCING_OVERDUE, NO_CRM_MASTER
 from pvefleet.core.findings.links import LINK_FLAPPED
 from pvefleet.core.findings.replication import REPLICATION_FAILED, REPLICATION_KEEPS_FAILING
-from pvefleet.core.findings.runs import RUN_IN_PROGRESS
 from pvefleet.features.agent.alerts.causes import CAUSE_CODES, Located, explains
 from pvefleet.features.agent.alerts.decision import CHECK_INTERVAL, after_delivery, decide
 from pvefleet.features.agent.alerts.snapshot import is_cluster_readable, side_of
@@ -298,12 +297,12 @@ def test_adding_a_waiver_does_not_resolve_an_alert_that_is_already_firing(alerte
     assert alerted.settle() == []
 
 
-def test_finding_that_the_agent_raises_itself_fires_and_resolves_an_alert(agent: Watcher) -> None:
-    agent.raised = [RUN_IN_PROGRESS.finding("start", "waiting for the other nodes")]
-    assert agent.settle() == [("firing", RUN_IN_PROGRESS, "start")]
+def test_warning_fires_an_alert_that_is_resolved_when_the_warning_disappears(agent: Watcher) -> None:
+    agent.raised = [REPLICATION_FAILED.finding("100-0", "failed once")]
+    assert agent.settle() == [("firing", REPLICATION_FAILED, "100-0")]
 
     agent.raised = []
-    assert agent.settle() == [("resolved", RUN_IN_PROGRESS, "start")]
+    assert agent.settle() == [("resolved", REPLICATION_FAILED, "100-0")]
 
 
 def test_lost_quorum_alert_is_delayed_for_two_minutes_on_a_node_that_has_just_booted_alone(

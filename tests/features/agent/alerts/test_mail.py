@@ -99,7 +99,8 @@ def test_alerts_wait_in_the_outbox_while_postfix_is_stopped(root: Path) -> None:
     assert outbox.has_pending()
 
     write(root, "usr/sbin/postfix", "exit 0")
-    outbox.flush(ignore_backoff=True)
+    (root / "mail.retry").unlink()
+    outbox.flush()
 
     assert ((root / "arguments").read_text(), outbox.has_pending()) == ("-i -- root\n", False)
 

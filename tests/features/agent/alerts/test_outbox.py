@@ -137,9 +137,10 @@ def test_queued_alert_is_dropped_after_repeated_http_400_but_kept_after_http_401
     node.receiver.respond(response)
     node.outbox.enqueue(events("a", "b"))
     for _ in range(3):
-        node.outbox.flush(ignore_backoff=True)
+        node.outbox.flush()
+        node.now += 300
     node.receiver.respond("200")
-    node.outbox.flush(ignore_backoff=True)
+    node.outbox.flush()
 
     assert node.received() == remaining
 
