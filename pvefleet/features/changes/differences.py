@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from difflib import SequenceMatcher
 
+from pvefleet.core.grouping import grouped
 from pvefleet.core.node_runtime.allow_list.lines import without_digits
 from pvefleet.facts.changes.document import NodeChanges
 from pvefleet.facts.changes.items import ItemKind, Key, Transition, Value, is_same
@@ -71,12 +72,8 @@ def cluster_changes(states: Mapping[str, NodeChanges]) -> list[Change]:
     """Return all changes, newest first. For each item of /etc/pve, they come from the node that knows most about it."""
     changes, shared = list[Change](), dict[Key, list[Transition]]()
     for node, state in states.items():
-        own: dict[Key, list[Transition]] = {}
-        for transition in state.transitions:
-            if transition.key.is_shared:
-                own.setdefault(transition.key, []).append(transition)
-            else:
-                changes.append(Change(node, transition))
+        changes += [Change(node, transition) for transition in state.transitions if not transition.key.is_shared]
+        own = grouped((transition.key, transition) for transition in state.transitions if transition.key.is_shared)
         for key, series in own.items():
             if key not in shared or _known_count(series) > _known_count(shared[key]):
                 shared[key] = series

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from enum import IntEnum
 
 from pvefleet.core.failure import Failure, ObjectKind
+from pvefleet.core.grouping import grouped
 from pvefleet.facts.changes.document import NodeChanges
 from pvefleet.facts.changes.items import ItemKind, Key, is_same
 from pvefleet.features.changes.differences import (
@@ -169,10 +170,8 @@ def _has_former_value(suspect: Change | Difference) -> bool:
 
 def _candidate_changes(states: Mapping[str, NodeChanges], failure: Failure, names: NodeNames) -> Iterator[Change]:
     """Yield the changes before the first failure, newest first, except those that were undone or undo another."""
-    series: dict[tuple[str, Key], list[Change]] = {}
-    for change in cluster_changes(states):
-        if _is_in_scope(change, failure, names):
-            series.setdefault((change.node, change.transition.key), []).append(change)
+    in_scope = (change for change in cluster_changes(states) if _is_in_scope(change, failure, names))
+    series = grouped(((change.node, change.transition.key), change) for change in in_scope)
     for changes in series.values():
         present = changes[0].transition.after
         for change in changes:

@@ -6,9 +6,9 @@ import re
 import tomllib
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
-from difflib import get_close_matches
 from typing import Any
 
+from pvefleet.core.formatting import suggest_similar
 from pvefleet.core.toml_keys import overlong_key
 from pvefleet.features.runbooks.runbook import Parameter, ParameterKind, Piece, RunbookError
 
@@ -122,8 +122,7 @@ def parse_front_matter(text: str, file: str) -> FrontMatter:
 
 def suggestion(word: str, known: tuple[str, ...]) -> str:
     """Return the end of an error message about the unknown *word*."""
-    near = get_close_matches(word.lower(), known, 1)
-    return f"; did you mean {near[0]}?" if near else f"; expected one of {', '.join(known)}"
+    return "; " + (suggest_similar(word.lower(), known) or f"expected one of {', '.join(known)}")
 
 
 def _toml(file: str, content: str) -> dict[str, Any]:

@@ -7,7 +7,7 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -88,10 +88,8 @@ class RehearsalLab:
             inventory=inventory,
             _open=connect,
         )
-        try:
+        with closing(fleet):
             yield fleet
-        finally:
-            fleet.close()
 
 
 @contextmanager

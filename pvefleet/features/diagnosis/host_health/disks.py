@@ -16,6 +16,7 @@ from pvefleet.core.findings.disks import (
 )
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.formatting import count, listed
+from pvefleet.core.grouping import grouped
 from pvefleet.facts.storage.zfs_pools import DEGRADED
 from pvefleet.features.diagnosis.host_health.failed_probes import is_hanging, unread_probe_finding
 from pvefleet.features.diagnosis.host_health.guests_at_risk import on_block_device
@@ -101,10 +102,8 @@ def _nvme_path_findings(cluster: Cluster, node: ClusterNode, disks: tuple[Disk, 
 def _unchecked_findings(node: ClusterNode, disks: tuple[Disk, ...]) -> Iterator[Finding]:
     reasons = {disk.name: reason for disk in disks if (reason := _why_unchecked(disk))}
     if reasons:
-        evidence = [
-            f"{listed([name for name in reasons if reasons[name] == reason])}: {reason}"
-            for reason in dict.fromkeys(reasons.values())
-        ]
+        by_reason = grouped((reason, name) for name, reason in reasons.items())
+        evidence = [f"{listed(names)}: {reason}" for reason, names in by_reason.items()]
         message = f"the health of {count(len(reasons), 'disk')} on {node.name} was not checked: {listed(list(reasons))}"
         yield DISKS_NOT_CHECKED.finding(node.name, message, evidence)
 
