@@ -70,12 +70,13 @@ def salvage(fleet: Fleet, *, node: str, guests: str) -> Salvage:
 
 
 def listed_node(fleet: Fleet, option: str, name: str, missing_message: str = "") -> str:
-    """Return the hosts.toml name of the node passed as ``--option``.
+    """Return the hosts.toml name of the node passed as ``--option``, or as an argument if *option* is empty.
 
     *missing_message* is the error text if it is missing.
     """
     names, key = [entry.name for entry in fleet.entries], node_key(name, fleet.entries)
     if key not in names:
-        what = f"node {name} is not listed for this cluster in hosts.toml" if name else missing_message
-        raise UsageError(f"--{option}: {what}", hint=unknown_node_hint(name, names))
+        unlisted = f"node {name} is not listed for this cluster in hosts.toml"
+        what = missing_message if missing_message and not name else unlisted
+        raise UsageError(f"--{option}: {what}" if option else what, hint=unknown_node_hint(name, names))
     return key

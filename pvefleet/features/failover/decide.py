@@ -21,12 +21,12 @@ from pvefleet.features.failover.starts import (
 )
 from pvefleet.features.guests.backup.other_site import site_held_for
 from pvefleet.features.guests.backup.restore_tests import is_test_guest
-from pvefleet.features.guests.listing import selector_scope
+from pvefleet.features.guests.listing import selected_vmids
 from pvefleet.features.guests.needs import Needs, needs_from_config
 from pvefleet.features.guests.placement.target_node import TargetNode, target_node
 from pvefleet.features.guests.replicas.guest_age import known_since
 from pvefleet.features.guests.replicas.jobs import quorate_view
-from pvefleet.features.guests.selector import ALL_GUESTS, parse, select
+from pvefleet.features.guests.selector import ALL_GUESTS
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.copy import Copy, best_copy
 from pvefleet.model.copies.listing import backup_copy, spare_copies
@@ -82,11 +82,7 @@ def decide_failover(
     With *hypothetical*, the node is only assumed to fail right now. The *unavailable* nodes are assumed to be gone too.
     """
     inventory = cluster.guest_inventory
-    chosen = (
-        None
-        if options.guests == ALL_GUESTS
-        else frozenset(select(parse(options.guests), selector_scope(cluster, inventory)).vmids)
-    )
+    chosen = None if options.guests == ALL_GUESTS else frozenset(selected_vmids(cluster, options.guests))
     storages = cluster.storages_for_change.or_none
     ha = ha_model_for_forecast(cluster)
     untouchable = _unmovable_guests(cluster, inventory, options.lost)

@@ -32,11 +32,12 @@ from pvefleet.features.failover.salvage_volumes import (
 )
 from pvefleet.features.guests import rescue
 from pvefleet.features.guests.ha_recoveries import recovered_guests
-from pvefleet.features.guests.listing import selector_scope
+from pvefleet.features.guests.listing import selected_vmids
 from pvefleet.features.guests.owed_steps import Move, NodeFailure, forget_volumes_step, record_failure_step
 from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.replicas.jobs import require_quorate_view
-from pvefleet.features.guests.selector import ALL_GUESTS, parse, select
+from pvefleet.features.guests.replicas.snapshot_disks import pools_by_node
+from pvefleet.features.guests.selector import ALL_GUESTS
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.pending_imports import blocking_import_findings
 from pvefleet.model.cluster import Cluster
@@ -65,8 +66,8 @@ def _require_sources(cluster: Cluster, node: str, selector: str) -> None:
             f"cannot check {node} for unreplicated data: {missing} could not be read",
             hint=suggest(TaskCall("cluster.check")),
         )
-    chosen = frozenset(select(parse(selector), selector_scope(cluster, cluster.guest_inventory)).vmids)
-    readable = {other.name for other in cluster.responding_nodes if pool_of(cluster, other.name)}
+    chosen = frozenset(selected_vmids(cluster, selector))
+    readable = pools_by_node(cluster)
     for job in view.jobs if pool else ():
         owner = view.node_of(job.guest)
         if job.guest not in chosen or owner in ("", node) or effective_target(view, job) != node:
@@ -192,8 +193,7 @@ class Salvage(Procedure[Premise]):
         vmids = {volume.vmid for volume in premise.volumes if job_to(cluster.replication, volume.vmid, self.node)}
         until = f"the next replication to {self.node}, which is a full transfer"
         yield from last_copy_lines(cluster, {vmid: {self.node} for vmid in vmids}, until=until)
-        resources = (resource for resource in cluster.ha.resources.or_else({}).values() if resource.state != "ignored")
-        if managed := sorted(vmids & {resource.vmid for resource in resources}):
+        if managed := sorted(vmids & rescue.ha_guests(cluster)):
             yield f"until then, a recovery by HA on {self.node} fails for lack of disks: {gates.format_vmids(managed)}"
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:

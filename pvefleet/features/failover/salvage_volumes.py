@@ -9,10 +9,10 @@ from itertools import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.storage.types import is_local_zfs
 from pvefleet.features.failover.logical_volumes import new_paths
-from pvefleet.features.guests.listing import selector_scope
+from pvefleet.features.guests.listing import selected_vmids
 from pvefleet.features.guests.replicas.jobs import quorate_view, require_quorate_view
 from pvefleet.features.guests.replicas.last_copy import disks_missing_on_owner
-from pvefleet.features.guests.selector import parse, select
+from pvefleet.features.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.copy import CopyKind
 from pvefleet.model.copies.listing import spare_copies
@@ -53,8 +53,7 @@ def volumes_to_salvage(cluster: Cluster, node: str, selector: str) -> tuple[Salv
 
 
 def _old_volumes(cluster: Cluster, node: str, selector: str) -> Iterator[OldVolumes]:
-    chosen = select(parse(selector), selector_scope(cluster, cluster.guest_inventory)).vmids
-    return (old_volumes(cluster, vmid, node) for vmid in sorted(chosen))
+    return (old_volumes(cluster, vmid, node) for vmid in selected_vmids(cluster, selector))
 
 
 def _volumes_of_restored_guests(cluster: Cluster, node: str, selector: str) -> Iterator[SalvagedVolume]:
@@ -82,8 +81,8 @@ def _replicated_volumes(cluster: Cluster, node: str, selector: str) -> tuple[Sal
     view, pool = quorate_view(cluster), pool_of(cluster, node)
     if view is None or pool is None or not view.storages.is_read:
         return ()
-    chosen = frozenset(select(parse(selector), selector_scope(cluster, cluster.guest_inventory)).vmids)
-    pools = {member.name: pool_of(cluster, member.name) for member in cluster.responding_nodes}
+    chosen = frozenset(selected_vmids(cluster, selector))
+    pools = pools_by_node(cluster)
     # The old disks remain even if their job has been deleted or names no source.
     leading = {job.guest: job.id for job in view.jobs if effective_target(view, job) == node}
     # HA leaves the job of a recovered guest enabled. The guest did run on the node, so even a small write counts.
@@ -143,7 +142,7 @@ def blocked_guests(cluster: Cluster, node: str, selector: str) -> Iterator[tuple
     replicated = {job.guest for job in view.jobs if effective_target(view, job) == node}
     if any(other.name == node and has_no_zfs(other.zfs_datasets) for other in cluster.responding_nodes):
         pool = Pool({}, {}, node=node, states={})
-    for vmid in sorted(select(parse(selector), selector_scope(cluster, cluster.guest_inventory)).vmids):
+    for vmid in selected_vmids(cluster, selector):
         owner, conf = view.node_of(vmid), view.configs.get(vmid)
         if pool is None or conf is None or owner == node:
             continue

@@ -28,7 +28,7 @@ from pvefleet.features.guest_power import checks
 from pvefleet.features.guest_power.other_site import held_link
 from pvefleet.features.guest_power.premise import Action, PowerGuest
 from pvefleet.features.guests.backup.other_site import UNREAD_HOLDS
-from pvefleet.features.guests.locks.kinds import unlock_advice
+from pvefleet.features.guests.locks.kinds import HIBERNATED, unlock_advice
 from pvefleet.features.guests.placement.prerequisites import start_obstacles
 from pvefleet.features.guests.startup import startup_of
 from pvefleet.features.guests.steps import pending_imports
@@ -45,11 +45,10 @@ from pvefleet.model.nodes.black_box import last_seen_guests
 from pvefleet.model.quorum import expected_votes
 from pvefleet.model.quorum.state import quorum_row
 
-_HIBERNATED = "suspended"
 _PERMITTED_LOCKS = {
-    Action.START: (_HIBERNATED, "mounted"),
+    Action.START: (HIBERNATED, "mounted"),
     Action.STOP: ("mounted",),
-    Action.RESUME: (_HIBERNATED, "backup"),
+    Action.RESUME: (HIBERNATED, "backup"),
 }
 """The locks in spite of which Proxmox VE carries out an action."""
 _PAUSED_STATES = frozenset({"paused", "prelaunch", "suspended", IO_ERROR})
@@ -161,7 +160,7 @@ class _Judge:
         return replace(
             planned,
             ha_state=checks.managed_state(self._facts, planned) or "",
-            hibernated=guest.known_lock == _HIBERNATED and guest.state is GuestState.STOPPED,
+            hibernated=guest.known_lock == HIBERNATED and guest.state is GuestState.STOPPED,
             instance=(checks.instance_of(self._facts, planned) or "") if self._action is Action.REBOOT else "",
             link=held_link(self._facts, guest) if self._action is Action.START else None,
         )

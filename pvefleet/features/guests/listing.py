@@ -29,6 +29,7 @@ from pvefleet.features.guests.selector import (
     Selector,
     SelectorError,
     SelectorScope,
+    parse,
     select,
 )
 from pvefleet.features.reporting.fields import common_fields
@@ -148,6 +149,11 @@ def selector_scope(cluster: Cluster, inventory: GuestInventory) -> SelectorScope
     nodes += [(guest.node, guest.node) for guest in inventory.guests]
     nodes += [(node.name, node.name) for node in cluster.nodes]
     return SelectorScope(tuple(map(_candidate, inventory.guests)), nodes, inventory.pools)
+
+
+def selected_vmids(cluster: Cluster, selector: str) -> tuple[int, ...]:
+    """Return the cluster's guests that *selector* selects, in ascending order."""
+    return select(parse(selector), selector_scope(cluster, cluster.guest_inventory)).vmids
 
 
 def guest_list(cluster: Cluster, selector: Selector, on: Sequence[str] = ()) -> GuestListReport:

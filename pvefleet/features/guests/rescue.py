@@ -172,7 +172,7 @@ def _dead_nodes(cluster: Cluster) -> list[str]:
 def _guests_on_dead_nodes(cluster: Cluster, view: ReplicationView) -> Iterator[RescuedGuest]:
     confirmed = {proof.node for proof in cluster.proofs if proof.suffices}
     for node in _dead_nodes(cluster):
-        staying = _ha_guests(cluster) | template_vmids(cluster)
+        staying = ha_guests(cluster) | template_vmids(cluster)
         stage = Stage.OFF if node in confirmed else Stage.DOWN
         for vmid in view.guests.or_else(()):
             if view.node_of(vmid) == node and vmid not in staying:
@@ -211,12 +211,13 @@ def _stage_after_move(cluster: Cluster, vmid: int, home: str, *, is_recorded: bo
     guest = cluster.guests_by_vmid.get(vmid)
     if is_recorded or guest is None or guest.state is not GuestState.STOPPED:
         return Stage.RUNNING
-    is_waiting = _may_have_been_running(cluster, guest, home) and vmid not in _ha_guests(cluster)
+    is_waiting = _may_have_been_running(cluster, guest, home) and vmid not in ha_guests(cluster)
     return Stage.MOVED if is_waiting else Stage.RUNNING
 
 
 @cached_per_facts
-def _ha_guests(cluster: Cluster) -> frozenset[int]:
+def ha_guests(cluster: Cluster) -> frozenset[int]:
+    """Return the guests that are known to be HA resources, unless HA ignores them."""
     resources = cluster.ha.resources.or_else({}).values()
     return frozenset(resource.vmid for resource in resources if resource.state != "ignored")
 

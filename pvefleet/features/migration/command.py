@@ -6,8 +6,6 @@ from typing import TypeVar
 
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import UsageError
-from pvefleet.core.inventory import node_key
-from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.features.failover.command import listed_node
 from pvefleet.features.guests.placement.storage_map import StorageMap
 from pvefleet.features.guests.selector import parse
@@ -35,9 +33,4 @@ def failback(fleet: Fleet, *, to: str, guests: str, discard: bool) -> Failback |
 
 def target(fleet: Fleet, name: str) -> str:
     """Return the hosts.toml name of the target node."""
-    names, key = [entry.name for entry in fleet.entries], node_key(name, fleet.entries)
-    if key not in names:
-        raise UsageError(
-            f"node {name} is not listed for this cluster in hosts.toml", hint=unknown_node_hint(name, names)
-        )
-    return key
+    return listed_node(fleet, "", name)

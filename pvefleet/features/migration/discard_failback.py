@@ -10,9 +10,8 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
-from pvefleet.features.guests.listing import selector_scope
+from pvefleet.features.guests.listing import selected_vmids
 from pvefleet.features.guests.owed_steps import forget_failover_step
-from pvefleet.features.guests.selector import parse, select
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
@@ -46,7 +45,7 @@ class DiscardFailback(Procedure[Premise]):
         inventory, status = cluster.guest_inventory, suggest(TaskCall("cluster.status"))
         if not owed.recorded_starts(cluster).is_read or not inventory.known:
             raise Refused("no node returned the guests with their recorded failovers", hint=status)
-        chosen = select(parse(self.guests), selector_scope(cluster, inventory)).vmids
+        chosen = selected_vmids(cluster, self.guests)
         homes = owed.owed_failbacks(cluster)
         vmids = tuple(vmid for vmid in chosen if homes.get(vmid) == self.to)
         if not vmids:

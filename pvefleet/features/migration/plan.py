@@ -14,11 +14,11 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.features.failover.decide import why_left_to_ha
 from pvefleet.features.failover.decision import NotMoved
 from pvefleet.features.failover.from_replica import ReplicaRecovery
-from pvefleet.features.guests.listing import memory_mib, selector_scope
+from pvefleet.features.guests.listing import memory_mib, selected_vmids
 from pvefleet.features.guests.placement.fit import Doubt, Fit
 from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.features.guests.rescue import moved_guests
-from pvefleet.features.guests.selector import ALL_GUESTS, parse, select
+from pvefleet.features.guests.selector import ALL_GUESTS
 from pvefleet.features.guests.steps.gates import eligible_target_nodes
 from pvefleet.features.ha.crm_commands import crm_accepts_commands, resource_accepts_commands
 from pvefleet.features.ha.move_request import MIGRATE, MoveRequest
@@ -80,7 +80,7 @@ def migration_plan(
     inventory = cluster.guest_inventory
     if not inventory.known:
         raise Refused("the guest list could not be read on any node")
-    chosen = frozenset(select(parse(selector), selector_scope(cluster, inventory)).vmids)
+    chosen = frozenset(selected_vmids(cluster, selector))
     is_failback = mode is MigrationMode.FAILBACK
     names = (to,) if to else eligible_target_nodes(cluster)
     nodes = [Destination(cluster, name, mode, accepted, storage_map) for name in names]

@@ -12,10 +12,9 @@ from pvefleet.facts.guests.tasks import GuestTask
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.guest import Guest, GuestState, resource_id
 from pvefleet.model.ha.state import is_wanted_by_ha
 
-_HA_TYPES = {"qemu": "vm", "lxc": "ct"}
 _HA_TRANSITIONS = frozenset({"migrate", "relocate", "request_start", "request_start_balance", "request_stop"})
 _RELATED_SECONDS = 600
 """A failed task is quoted if it ended at most this long before the guest's last task."""
@@ -46,7 +45,7 @@ class GuestPromise:
     @property
     def sid(self) -> str:
         """The guest's name as an HA resource."""
-        return f"{_HA_TYPES[self.type]}:{self.vmid}"
+        return resource_id(self.type, self.vmid)
 
     @property
     def label(self) -> str:
