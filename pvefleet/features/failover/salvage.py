@@ -8,7 +8,6 @@ The old volumes of a guest that was restored from a backup are renamed too (:mod
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -17,6 +16,7 @@ from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, s
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.rescue import salvage_command
+from pvefleet.core.grouping import grouped
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
@@ -243,10 +243,8 @@ class Salvage(Procedure[Premise]):
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        by_guest, failure = defaultdict(list), premise.failure
+        by_guest, failure = grouped((volume.vmid, volume) for volume in premise.volumes), premise.failure
         moves = {move.vmid: move for move in failure.moves} if failure else {}
-        for volume in premise.volumes:
-            by_guest[volume.vmid].append(volume)
         for vmid, volumes in by_guest.items():
             forget = (forget_volumes_step(self.node, premise.pve_name, vmid),) if vmid in premise.recorded else ()
             own = replace(failure, moves=(moves[vmid],)) if failure and vmid in moves else None

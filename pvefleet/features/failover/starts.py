@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from enum import StrEnum
 
 from pvefleet.core.formatting import selector_for, span
+from pvefleet.core.grouping import grouped
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.guests.backup.other_site import site_held_for
@@ -104,10 +105,10 @@ def start_notes(
     if policy is StartPolicy.UNLESS_STOPPED:
         assumed = [guest for guest in guests if guest.start and not guest.ha and guest.vmid not in states]
         yield from _assumption_notes(assumed, selector, is_only_guest=len(guests) == 1)
-    by_reason: dict[str, list[Relocated]] = {}
-    for guest in guests:
-        if not guest.start:
-            by_reason.setdefault(_why_not_started(cluster, policy, guest, states.get(guest.vmid)), []).append(guest)
+    unstarted = (guest for guest in guests if not guest.start)
+    by_reason = grouped(
+        (_why_not_started(cluster, policy, guest, states.get(guest.vmid)), guest) for guest in unstarted
+    )
     for reason, stopped in by_reason.items():
         yield from impact_line(f"moved but not started ({reason})", stopped)
     if later := [guest.vmid for stopped in by_reason.values() for guest in stopped if not guest.needs_rollback]:

@@ -21,6 +21,7 @@ from pvefleet.core.findings.guests import IMPORT_PENDING
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.findings.rescue import failover_command
 from pvefleet.core.formatting import listed, selector_for
+from pvefleet.core.grouping import grouped
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.machine_states import FROZEN, IO_ERROR, RUNNING, UNRESPONSIVE
@@ -115,10 +116,7 @@ def obstacle_findings(
     cluster: Cluster, blocked: Mapping[PowerGuest, Sequence[Obstacle]], action: Action
 ) -> Iterator[Finding]:
     """Yield one finding for each obstacle, with all guests that it blocks."""
-    by_obstacle: dict[Obstacle, list[PowerGuest]] = {}
-    for guest, obstacles in blocked.items():
-        for obstacle in obstacles:
-            by_obstacle.setdefault(obstacle, []).append(guest)
+    by_obstacle = grouped((obstacle, guest) for guest, obstacles in blocked.items() for obstacle in obstacles)
     votes = max(1, quorum_row(cluster, cluster.membership).total or 1)
     for obstacle, guests in by_obstacle.items():
         vmids = [guest.vmid for guest in guests]

@@ -145,8 +145,7 @@ def outside_guest_findings(outside: Sequence[Guest], *, for_listing: bool = Fals
 
     With *for_listing*, they are still shown.
     """
-    for name, standing in dict.fromkeys((guest.node, guest.outside) for guest in outside):
-        guests = [guest for guest in outside if guest.node == name]
+    for (name, standing), guests in grouped(((guest.node, guest.outside), guest) for guest in outside).items():
         how = STANDING_DESCRIPTIONS[standing] if standing else ""
         if for_listing:
             message = f"{name} {how}; it has {count(len(guests), 'guest')} that the cluster does not manage"
@@ -162,9 +161,8 @@ def _named(guest: Guest) -> str:
 
 def outside_owner_findings(chosen: Sequence[Guest]) -> Iterator[Finding]:
     """Yield findings for the cluster's guests that cannot be changed because their node is outside the cluster."""
-    for name, standing in dict.fromkeys((guest.node, guest.outside) for guest in chosen):
+    for (name, standing), vmids in grouped(((guest.node, guest.outside), guest.vmid) for guest in chosen).items():
         how = STANDING_DESCRIPTIONS[standing] if standing else ""
-        vmids = [guest.vmid for guest in chosen if guest.node == name]
         yield GUESTS_SKIPPED_OUTSIDE_CLUSTER.finding(
             name, f"guests skipped because {name} {how}: {listed(vmids, _MAX_LISTED)}"
         )
@@ -201,11 +199,8 @@ def _excerpt(line: str) -> str:
 
 
 def _unread(chosen: Sequence[Guest]) -> Iterator[Finding]:
-    by_node: dict[str, list[int]] = defaultdict(list)
-    for guest in chosen:
-        if not guest.config_from and not guest.config_missing:
-            by_node[guest.node].append(guest.vmid)
-    for node, vmids in by_node.items():
+    unread = (guest for guest in chosen if not guest.config_from and not guest.config_missing)
+    for node, vmids in grouped((guest.node, guest.vmid) for guest in unread).items():
         message = f"the configuration of {count(len(vmids), 'guest')} on {node} could not be read"
         yield GUEST_CONFS_UNREAD.finding(node, message, [listed(vmids, _MAX_LISTED)])
 
@@ -245,15 +240,11 @@ def _former_hostname_findings(cluster: Cluster, chosen: Sequence[Guest]) -> Iter
 
 
 def _differing(cluster: str, inventory: GuestInventory, numbers: Collection[int]) -> Iterator[Finding]:
-    partitioned = [
-        dispute for dispute in inventory.config_disputes if dispute.across_partitions and dispute.vmid in numbers
-    ]
-    moved = [
-        dispute for dispute in inventory.owner_disputes if not dispute.across_partitions and dispute.vmid in numbers
-    ]
-    changed = [
-        dispute for dispute in inventory.config_disputes if not dispute.across_partitions and dispute.vmid in numbers
-    ]
+    configs = [dispute for dispute in inventory.config_disputes if dispute.vmid in numbers]
+    owners = [dispute for dispute in inventory.owner_disputes if dispute.vmid in numbers]
+    partitioned = [dispute for dispute in configs if dispute.across_partitions]
+    changed = [dispute for dispute in configs if not dispute.across_partitions]
+    moved = [dispute for dispute in owners if not dispute.across_partitions]
     if partitioned:
         guests = count(len(partitioned), "guest")
         message = f"the configuration of {guests} differs between the cluster's partitions"

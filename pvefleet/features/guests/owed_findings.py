@@ -10,6 +10,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.held_guests import START_OWED
 from pvefleet.core.findings.rescue import FAIL_OVER
 from pvefleet.core.formatting import selector_for
+from pvefleet.core.grouping import grouped
 from pvefleet.facts.guests.owed_starts import OwedStart
 from pvefleet.features.guests.backup.hold_findings import held_guest_findings
 from pvefleet.features.guests.steps.gates import format_vmids
@@ -40,11 +41,9 @@ def _start_findings(cluster: Cluster) -> Iterator[Finding]:
     # After another shutdown, cluster.start also starts these guests.
     if not starts or any(pending_start_findings(cluster)):
         return
-    guests, by_node = cluster.guests_by_vmid, dict[str, list[OwedStart]]()
-    for start in sorted(starts, key=lambda start: start.vmid):
-        if start.vmid in guests:
-            by_node.setdefault(guests[start.vmid].node, []).append(start)
-    for node, own in by_node.items():
+    guests = cluster.guests_by_vmid
+    existing = sorted((start for start in starts if start.vmid in guests), key=lambda start: start.vmid)
+    for node, own in grouped((guests[start.vmid].node, start) for start in existing).items():
         yield _start_finding(cluster, node, own)
 
 

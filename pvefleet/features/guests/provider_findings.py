@@ -10,6 +10,7 @@ from pvefleet.core.findings.drain import REBOOT_LOSES_QUORUM, STORAGE_GOES_DOWN
 from pvefleet.core.findings.drill import STORAGE_LOST_WITH_NODE
 from pvefleet.core.findings.totem import QUORUM_WOULD_BE_LOST
 from pvefleet.core.formatting import selector_for
+from pvefleet.core.grouping import grouped
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.providers import Outage, keeps_quorum, outage_of
 from pvefleet.features.guests.steps.downtime import impact_line
@@ -117,8 +118,4 @@ def _needs_qdevice(cluster: Cluster, lost: Collection[str]) -> bool:
 
 
 def _by_storage(outage: Outage, guests: Iterable[Guest]) -> dict[str, list[int]]:
-    vmids: dict[str, list[int]] = {}
-    for guest in guests:
-        for storage in outage.storages_of(guest):
-            vmids.setdefault(storage, []).append(guest.vmid)
-    return vmids
+    return grouped((storage, guest.vmid) for guest in guests for storage in outage.storages_of(guest))

@@ -22,6 +22,7 @@ from pvefleet.core.findings.rescue import (
     salvage_command,
 )
 from pvefleet.core.formatting import listed, selector_for
+from pvefleet.core.grouping import grouped
 from pvefleet.facts.advice_needs import RECENT_BOOT_SECONDS
 from pvefleet.features.guests.ha_recoveries import overwritten_guests
 from pvefleet.features.guests.placement.volume_fit import recovery_from_copy
@@ -87,11 +88,8 @@ def suspended_failback_findings(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _by_returned_node(cluster: Cluster) -> Mapping[str, Sequence[RescuedGuest]]:
-    found: dict[str, list[RescuedGuest]] = {}
-    for guest in moved_guests(cluster):
-        if guest.stage in (Stage.BACK, Stage.SAVED) and guest.fails_back and not guest.is_optional:
-            found.setdefault(guest.home, []).append(guest)
-    return found
+    returned = (guest for guest in moved_guests(cluster) if guest.stage in (Stage.BACK, Stage.SAVED))
+    return grouped((guest.home, guest) for guest in returned if guest.fails_back and not guest.is_optional)
 
 
 def _way_back(guests: Sequence[RescuedGuest]) -> Fix:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
+from pvefleet.core.grouping import grouped
 from pvefleet.features.guests.storages import storages_of
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
@@ -26,11 +27,8 @@ def unwritable_pools_of(cluster: Cluster, guest: Guest) -> list[PoolFault]:
 
 def unwritable_pool_findings(cluster: Cluster, writes: Iterable[tuple[int, str, Iterable[str]]]) -> Iterator[Finding]:
     """Yield a finding for each pool that a plan cannot write. *writes* has each guest's VMID, node and storages."""
-    guests: dict[PoolFault, list[int]] = {}
-    for vmid, node, storages in writes:
-        for fault in unwritable_pools(cluster, node, storages):
-            guests.setdefault(fault, []).append(vmid)
-    for fault, vmids in guests.items():
+    faults = ((fault, vmid) for vmid, node, storages in writes for fault in unwritable_pools(cluster, node, storages))
+    for fault, vmids in grouped(faults).items():
         evidence = [f"this change needs the pool for these guests: {listed(vmids)}"]
         yield fault.finding(evidence, vmids)
 

@@ -11,6 +11,7 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 
 from parsers.guest_conf import GuestConf
+from pvefleet.core.grouping import grouped
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import is_pmxcfs_writable
@@ -33,11 +34,7 @@ def users_of(cluster: Cluster, volume: str) -> Sequence[Guest]:
 
 @cached_per_facts
 def _users(cluster: Cluster) -> Mapping[str, Sequence[Guest]]:
-    users: dict[str, list[Guest]] = {}
-    for guest in cluster.guests:
-        for name in _names_in(guest.conf) if guest.conf else ():
-            users.setdefault(name, []).append(guest)
-    return users
+    return grouped((name, guest) for guest in cluster.guests if guest.conf for name in _names_in(guest.conf))
 
 
 def _names_in(conf: GuestConf) -> set[str]:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from parsers.storage_cfg import Storage
+from pvefleet.core.grouping import grouped
 from pvefleet.facts.backup.backups import BACKUP_LIST, BACKUPS, BackupScope, RestorePoint, Verification
 from pvefleet.facts.backup.jobs import BackupAttempt, BackupJob
 from pvefleet.facts.demand import if_polled
@@ -229,11 +230,8 @@ def _successes(cluster: Cluster) -> Iterator[tuple[int, str, int]]:
 def _failures(cluster: Cluster) -> Iterator[tuple[int, str, BackupAttempt]]:
     """Yield the VMID, node and attempt of each failure."""
     coverage = job_coverage(cluster)
-    owned: dict[str, list[int]] = {}
-    created: dict[int, int] = {}
-    for guest in cluster.guests:
-        owned.setdefault(guest.node, []).append(guest.vmid)
-        created[guest.vmid] = creation_time(guest.conf) if guest.conf else 0
+    owned = grouped((guest.node, guest.vmid) for guest in cluster.guests)
+    created = {guest.vmid: creation_time(guest.conf) if guest.conf else 0 for guest in cluster.guests}
     for node in cluster.inside_nodes:
         attempts = node.backup_attempts.or_else(())
         for attempt in attempts:

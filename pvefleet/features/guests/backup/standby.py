@@ -245,8 +245,7 @@ def both_sites_findings(cluster: Cluster, pairs: Iterable[InstancePair]) -> Iter
 
 def newer_copy_findings(pairs: Sequence[InstancePair]) -> Iterator[Finding]:
     """Yield a finding for each standby with newer data of guests that are not held for it."""
-    for standby in dict.fromkeys(pair.standby.cluster for pair in pairs):
-        group = [pair for pair in pairs if pair.standby.cluster == standby]
+    for standby, group in grouped((pair.standby.cluster, pair) for pair in pairs).items():
         vmids = sorted({pair.original.vmid for pair in group})
         # A running original has new data too, so only the operator may stop it.
         is_running = any(pair.original.running_on for pair in group)
