@@ -43,7 +43,7 @@ from pvefleet.features.guests.placement.host_tuning import host_tuning_findings
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import unanimous_owners
-from pvefleet.model.membership import Membership, unresponsive_members
+from pvefleet.model.membership import unresponsive_members
 from pvefleet.model.nodes.references import REPLICATION_CFG, find_node_references, is_ssh_key_of
 from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.quorum.departure import left_membership_at
@@ -108,7 +108,8 @@ def failover_findings(cluster: Cluster, options: FailoverOptions) -> Iterator[Fi
         status, subject = expected.main_quorum_status(cluster), cluster.name or "cluster"
         if len(members.partitions) > 1:
             # Lowering the expected votes would give quorum to one partition while the other is still running.
-            message = f"the cluster is split into the partitions {_sides(members)}, and none is quorate"
+            sides = " and ".join("+".join(partition.viewers) for partition in members.partitions)
+            message = f"the cluster is split into the partitions {sides}, and none is quorate"
             fix = (
                 manual_step("Reconnect the partitions first"),
                 pvefleet_step("Check the corosync links", TaskCall("cluster.links")),
@@ -165,10 +166,6 @@ def is_futile(cluster: Cluster, options: FailoverOptions) -> bool:
     return bool(decision.staying) and not (decision.going or any(guest.risks for guest in decision.staying))
 
 
-def _sides(members: Membership) -> str:
-    return " and ".join("+".join(partition.viewers) for partition in members.partitions)
-
-
 def _blocked_after_ha_release(cluster: Cluster, options: FailoverOptions, decision: Decision) -> Decision:
     """Return the guests that HA does not recover and that another reason would block after their release from HA."""
     held = {guest.vmid for guest in decision.staying if any(risk.code == HA_NOT_RECOVERING for risk in guest.risks)}
@@ -194,7 +191,7 @@ def _replica_age_findings(decision: Decision, lost: str) -> Iterator[Finding]:
     """Yield a finding if the guests' replicas differ in age, because related guests may then be inconsistent."""
     moments = {guest.moment for guest in decision.going if guest.moment is not None}
     if len(moments) > 1 and max(moments) - min(moments) > _SAME_TIME_SECONDS:
-        lines = [f"{guest.vmid} {guest.name}: data loss {guest.lost} s".replace(" :", ":") for guest in decision.going]
+        lines = [f"{guest.vmid} {guest.name}".rstrip() + f": data loss {guest.lost} s" for guest in decision.going]
         yield REPLICA_TIMES_DIFFER.finding(
             lost, f"the guests' replicas differ in age by up to {max(moments) - min(moments)} s", lines
         )

@@ -90,15 +90,15 @@ def is_left_alone_by_ha(cluster: Cluster, vmid: int) -> bool:
 def plan_replica_recovery(
     cluster: Cluster,
     view: ReplicationView,
-    guest: tuple[Needs, str],
+    wanted: Needs,
+    source: str,
     target: TargetNode,
     pools: Mapping[str, Pool | None],
 ) -> ReplicaRecovery | str:
-    """Return how *guest*, given as its needs and its node, is recovered on *target*, or a clause saying why not.
+    """Return how the guest *wanted* of the node *source* is recovered on *target*, or a clause saying why not.
 
     The caller must obtain the operator's acceptance for the ``risks`` of the recovered guest.
     """
-    wanted, source = guest
     # If HA has recovered the guest on a node without its disks, the "replica" is the original, with the only current
     # data. Its writes are therefore never rolled back.
     departure, pool = departures(cluster).get((wanted.vmid, target.name)), target.pool

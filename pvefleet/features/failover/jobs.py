@@ -37,7 +37,6 @@ def jobs_to_disable(cluster: Cluster, going: Sequence[Relocated]) -> JobsToDisab
     if view is None:
         return JobsToDisable((), ())
     pools = {node.name: pool_of(cluster, node.name) for node in cluster.quorate_nodes}
-    newest = {name: _newest(pool) for name, pool in pools.items() if pool}
     stopped, held = [], []
     for job in view.jobs:
         guest = by_vmid.get(job.guest)
@@ -49,7 +48,7 @@ def jobs_to_disable(cluster: Cluster, going: Sequence[Relocated]) -> JobsToDisab
             job.target == guest.target
             or source is None
             or target is None
-            or newest[job.target].get(job.guest, 0) > (guest.moment or 0)
+            or _last_replication(target, job.guest) > (guest.moment or 0)
             or _run_destroys_data(view, job.id, (guest.target, source), (job.target, target))
         ):
             stopped.append(job.id)
@@ -77,13 +76,10 @@ def _run_destroys_data(view: ReplicationView, job: str, source: tuple[str, Pool]
     return found is None or any(not tail.unrelated for tail in found)
 
 
-def _newest(pool: Pool) -> dict[int, int]:
-    """Return the time of the latest replication snapshot of each guest's volumes."""
-    latest = {}
-    for vmid, datasets in pool.guest_disks.items():
-        snapshots = (snapshot for dataset in datasets for snapshot in pool.snapshots.get(dataset, ()))
-        latest[vmid] = max((replication_time_of(snapshot.name) or 0 for snapshot in snapshots), default=0)
-    return latest
+def _last_replication(pool: Pool, vmid: int) -> int:
+    """Return the time of the latest replication snapshot of the guest's volumes, or 0."""
+    snapshots = (snapshot for dataset in pool.guest_disks.get(vmid, ()) for snapshot in pool.snapshots.get(dataset, ()))
+    return max((replication_time_of(snapshot.name) or 0 for snapshot in snapshots), default=0)
 
 
 def is_quorum_forced(cluster: Cluster) -> bool:

@@ -67,7 +67,6 @@ from pvefleet.model.copies.redundancy import last_copy_lines
 from pvefleet.model.guests import owed
 from pvefleet.model.nodes.black_box import last_seen_findings
 from pvefleet.model.quorum import departure
-from pvefleet.model.replicas.jobs import cluster_time
 from pvefleet.model.replicas.unreplicated import is_down
 from pvefleet.model.runs.storage import prefer_writable
 
@@ -149,16 +148,13 @@ class Failover(Procedure[Premise]):
     def with_statements(self, off: tuple[tuple[str, str], ...]) -> Failover:
         return replace(self, off=(*self.off, *off))
 
-    @property
-    def node_confirmation(self) -> str:
-        """The operator's statements, or else the node's name. :meth:`confirmation_text` adds the data loss."""
-        return ", ".join(off_statement(node) for node, _ in self.off) or self.wish.lost
-
     def confirmation(self, premise: Premise | None) -> Confirmation:
+        """Ask for the operator's statements, or else the node's name, and for the data loss."""
+        stated = ", ".join(off_statement(node) for node, _ in self.off) or self.wish.lost
         if premise is None:
-            return Confirmation(self.node_confirmation)
+            return Confirmation(stated)
         losses = data_loss.accepted_losses(premise.going, premise.max_loss, rpo=self.wish.most_lost)
-        text, *others = (f"{self.node_confirmation}, {loss}" for loss in losses)
+        text, *others = (f"{stated}, {loss}" for loss in losses)
         return Confirmation(text, tuple(others))
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
@@ -167,9 +163,7 @@ class Failover(Procedure[Premise]):
         staying = (guest for guest in cluster.guests if guest.vmid in not_moved)
         return (
             *impact_line("started on another node", (guest for guest in going if guest.start)),
-            *start_notes(
-                cluster, self.wish.start, self.wish.lost, going, selector=self.wish.guests, now=cluster_time(cluster)
-            ),
+            *start_notes(cluster, self.wish.start, self.wish.lost, going, selector=self.wish.guests),
             *impact_line("not moved by this run", staying),
             *last_copy_lines(cluster, {guest.vmid: {guest.target} for guest in going if guest.disks}, until=until),
             *((_NOT_RECORDED,) if premise.owed is None else ()),

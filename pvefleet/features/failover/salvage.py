@@ -52,11 +52,6 @@ from pvefleet.model.replicas.unsalvaged import job_to
 from pvefleet.model.verdict import is_blocked
 
 
-def _unread(cluster: Cluster) -> str:
-    """Return a node that may have ZFS volumes but whose volumes were not read, or an empty string."""
-    return next((node.name for node in cluster.nodes if node.has_unknown_replicas), "")
-
-
 def _require_sources(cluster: Cluster, node: str, selector: str) -> None:
     """Refuse if a selected guest has volumes on *node* that cannot be compared with those on its owner."""
     view, pool = require_quorate_view(cluster), pool_of(cluster, node)
@@ -213,7 +208,7 @@ class Salvage(Procedure[Premise]):
                         "unless the data is permanently lost, try again", _command(self.node, self.guests)
                     ),
                 )
-            if unread := _unread(cluster):
+            if unread := next((node.name for node in cluster.nodes if node.has_unknown_replicas), ""):
                 raise Refused(
                     f"cannot check {self.node} for unreplicated data: the ZFS volumes on {unread} could not be read"
                 )

@@ -100,13 +100,28 @@ def on_zfs(volumes: Sequence[SalvagedVolume]) -> list[SalvagedVolume]:
 def volumes_are_renamed(cluster: Cluster, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
     """Check that all volumes exist under their new names."""
     logical = check_paths(cluster, node, present=_on_lvm(volumes, aside=True))
-    return _datasets_are_renamed(cluster, node, on_zfs(volumes)) if logical.met and on_zfs(volumes) else logical
+    if not (logical.met and (datasets := on_zfs(volumes))):
+        return logical
+    pool = known_pool(cluster, node)
+    if unavailable := pool.unavailable(volume.aside for volume in datasets):
+        return unmet(unavailable.explanation)
+    for volume in datasets:
+        if volume.reservation and volume.aside in pool.datasets and pool.datasets[volume.aside].reservation:
+            return unmet(f"the reservation on {node} was not released: zfs set refreservation=none {volume.aside}")
+    missing = [volume.aside for volume in datasets if volume.aside not in pool.datasets]
+    return unmet(f"ZFS volume {missing[0]} does not exist on {node}") if missing else MET
 
 
 def volumes_are_restored(cluster: Cluster, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
     """Check that all volumes have their original names again."""
     logical = check_paths(cluster, node, present=_on_lvm(volumes, aside=False), absent=_on_lvm(volumes, aside=True))
-    return _datasets_are_restored(cluster, node, on_zfs(volumes)) if logical.met and on_zfs(volumes) else logical
+    if not (logical.met and (datasets := on_zfs(volumes))):
+        return logical
+    pool = known_pool(cluster, node)
+    missing = [
+        volume.dataset for volume in datasets if volume.dataset not in pool.datasets or volume.aside in pool.datasets
+    ]
+    return unmet(f"ZFS volume {missing[0]} on {node} has not been renamed back") if missing else MET
 
 
 def original_names_are_free(cluster: Cluster, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
@@ -114,25 +129,6 @@ def original_names_are_free(cluster: Cluster, *, node: str, volumes: Sequence[Sa
     logical = check_paths(cluster, node, absent=_on_lvm(volumes, aside=False))
     datasets = [volume.dataset for volume in on_zfs(volumes)]
     return datasets_are_absent(cluster, node=node, datasets=datasets) if logical.met and datasets else logical
-
-
-def _datasets_are_renamed(cluster: Cluster, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
-    pool = known_pool(cluster, node)
-    if unavailable := pool.unavailable(volume.aside for volume in volumes):
-        return unmet(unavailable.explanation)
-    for volume in volumes:
-        if volume.reservation and volume.aside in pool.datasets and pool.datasets[volume.aside].reservation:
-            return unmet(f"the reservation on {node} was not released: zfs set refreservation=none {volume.aside}")
-    missing = [volume.aside for volume in volumes if volume.aside not in pool.datasets]
-    return unmet(f"ZFS volume {missing[0]} does not exist on {node}") if missing else MET
-
-
-def _datasets_are_restored(cluster: Cluster, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
-    pool = known_pool(cluster, node)
-    missing = [
-        volume.dataset for volume in volumes if volume.dataset not in pool.datasets or volume.aside in pool.datasets
-    ]
-    return unmet(f"ZFS volume {missing[0]} on {node} has not been renamed back") if missing else MET
 
 
 def datasets_are_absent(cluster: Cluster, *, node: str, datasets: Sequence[str]) -> Verdict:

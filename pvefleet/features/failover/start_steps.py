@@ -71,12 +71,11 @@ def start_steps(guests: Sequence[Relocated], handover: Takeover) -> tuple[Step, 
     """
     waves = list(failover_waves(guest for guest in guests if guest.start))
     if not waves:
+        proof = partial(takeover_checks.all_failed_over, guests=tuple(guests), lost=handover.lost, key=handover.key)
         step = VerificationStep(
             id="through",
             title=f"verify that {format_guests(guests)} {'was' if len(guests) == 1 else 'were'} moved",
-            done=(
-                partial(takeover_checks.all_failed_over, guests=tuple(guests), lost=handover.lost, key=handover.key),
-            ),
+            done=(proof,),
             timeout=STEP_TIMEOUT,
         )
         return (step,)

@@ -21,6 +21,7 @@ from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.guests.sampled_states import sampled_states
 from pvefleet.model.nodes.black_box import STALE_SECONDS, last_seen_at, last_seen_guests
 from pvefleet.model.quorum.departure import left_membership_at
+from pvefleet.model.replicas.jobs import cluster_time
 
 
 class StartPolicy(StrEnum):
@@ -96,12 +97,12 @@ def is_wanted_running(policy: StartPolicy, guest: Needs, was_running: bool | Non
 
 
 def start_notes(
-    cluster: Cluster, policy: StartPolicy, lost: str, guests: Sequence[Relocated], *, selector: str, now: float
+    cluster: Cluster, policy: StartPolicy, lost: str, guests: Sequence[Relocated], *, selector: str
 ) -> Iterator[str]:
     """Yield the lines of a plan that say what the starts rest on, and why and until when other guests stay stopped."""
     states = known_states(cluster, lost)
     if policy in (StartPolicy.WAS_RUNNING, StartPolicy.UNLESS_STOPPED):
-        yield from _source_notes(cluster, policy, lost, [guest for guest in guests if not guest.ha], now)
+        yield from _source_notes(cluster, policy, lost, [guest for guest in guests if not guest.ha])
     if policy is StartPolicy.UNLESS_STOPPED:
         assumed = [guest for guest in guests if guest.start and not guest.ha and guest.vmid not in states]
         yield from _assumption_notes(assumed, selector, is_only_guest=len(guests) == 1)
@@ -121,15 +122,13 @@ def all_labels(guests: Mapping[int, str]) -> str:
     return ", ".join(f"{TYPE_LABELS[kind]} {vmid}" for vmid, kind in sorted(guests.items()))
 
 
-def _source_notes(
-    cluster: Cluster, policy: StartPolicy, lost: str, guests: Sequence[Relocated], now: float
-) -> Iterator[str]:
+def _source_notes(cluster: Cluster, policy: StartPolicy, lost: str, guests: Sequence[Relocated]) -> Iterator[str]:
     """Yield where the last states of the *guests* come from."""
     states, recorded = known_states(cluster, lost), last_seen_at(cluster, lost)
     sampled = states.keys() - _recorded_states(cluster, lost).keys()
     by_statistics = [guest for guest in guests if guest.vmid in sampled]
     if recorded is not None:
-        yield f"guests start by a black box record that is {span(max(0.0, now - recorded))} old"
+        yield f"guests start by a black box record that is {span(max(0.0, cluster_time(cluster) - recorded))} old"
     yield from impact_line("last state known from Proxmox VE's statistics", by_statistics)
     if recorded is None and policy is StartPolicy.WAS_RUNNING:
         if by_statistics:

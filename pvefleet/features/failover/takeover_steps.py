@@ -131,6 +131,11 @@ class Takeover:
         """The suffix of the names of all tasks of this failover."""
         return f"{self.since}{self.begun and '-'}{self.begun}"
 
+    def recorded(self, action: str, guest: Relocated, command: Command) -> Command:
+        """Return *command* so that its failure leaves a task record for the guest, and does not block other guests."""
+        task = takeover_checks.task_name(action, guest, self.key)
+        return attempts.recorded_command(guest.target, task, command.argv, seconds=command.timeout, note=command.note)
+
     def take(self, guests: Sequence[Relocated]) -> Iterator[Command]:
         """Yield the commands that move the guests' configurations to their target nodes.
 
@@ -213,7 +218,7 @@ def prepare_disks_step(node: str, guests: Sequence[Relocated], handover: Takeove
             partial(gates.still_owns, node=handover.lost, vmids=vmids),
         ),
         continues_after_failure=True,
-        act=tuple(_prepare(guest, handover) for guest in guests),
+        act=tuple(handover.recorded("back", guest, prepare_command(guest, handover.key)) for guest in guests),
         targets=tuple(map(preparation_target, guests)),
         done=(
             partial(
@@ -222,11 +227,6 @@ def prepare_disks_step(node: str, guests: Sequence[Relocated], handover: Takeove
         ),
         timeout=PROPAGATION_SECONDS,
     )
-
-
-def _prepare(guest: Relocated, handover: Takeover) -> Command:
-    command, task = prepare_command(guest, handover.key), takeover_checks.task_name("back", guest, handover.key)
-    return attempts.recorded_command(guest.target, task, command.argv, seconds=command.timeout, note=command.note)
 
 
 def move_configs_step(guests: Sequence[Relocated], handover: Takeover) -> ActionStep:
@@ -277,12 +277,15 @@ def _give_back_step(guests: Sequence[Relocated], handover: Takeover) -> ActionSt
 
 def unlock_step(guests: Sequence[Relocated], handover: Takeover) -> ActionStep:
     """Return the step that removes the locks of tasks that died with the node."""
+    unlocks = (
+        (guest, unlock_command(PlacedGuest(guest.vmid, guest.type, guest.target), (guest.unlock,))) for guest in guests
+    )
     return ActionStep(
         id="unlock",
         title=f"remove the stale lock from {format_guests(guests)}",
         gate=(),
         continues_after_failure=True,
-        act=tuple(_unlock(guest, handover) for guest in guests),
+        act=tuple(handover.recorded("unlock", guest, command) for guest, command in unlocks),
         targets=guest_targets(guest.vmid for guest in guests),
         on_resume=OnResume.REPORT,
         done=tuple(
@@ -291,12 +294,6 @@ def unlock_step(guests: Sequence[Relocated], handover: Takeover) -> ActionStep:
         ),
         timeout=PROPAGATION_SECONDS,
     )
-
-
-def _unlock(guest: Relocated, handover: Takeover) -> Command:
-    unlock = unlock_command(PlacedGuest(guest.vmid, guest.type, guest.target), (guest.unlock,))
-    task = takeover_checks.task_name("unlock", guest, handover.key)
-    return attempts.recorded_command(guest.target, task, unlock.argv, seconds=unlock.timeout, note=unlock.note)
 
 
 def format_guests(guests: Sequence[Relocated]) -> str:

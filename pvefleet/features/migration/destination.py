@@ -189,7 +189,7 @@ class Destination:
             return None
         names = (node.name for node in self.cluster.responding_nodes)
         pools = {name: None if _unavailable(self, guest, name) else pool_of(self.cluster, name) for name in names}
-        recovery = plan_replica_recovery(self.cluster, self.view, (_needs(self, guest), guest.node), self.place, pools)
+        recovery = plan_replica_recovery(self.cluster, self.view, _needs(self, guest), guest.node, self.place, pools)
         if isinstance(recovery, str):
             return recovery
         risks = recovery.guest.risks
