@@ -272,3 +272,17 @@ def kept_snapshot_steps(guests: Sequence[Relocated]) -> Iterator[NextStep]:
 
 def _reasons(rejected: Sequence[Rejected]) -> tuple[str, ...]:
     return tuple(f"{other.node}: {other.why}" for other in rejected)
+
+
+def waiting_target_findings(cluster: Cluster, lost: str) -> Iterator[Finding]:
+    """Yield a finding for each QEMU process that still waits for a live migration from *lost*, and blocks its VM.
+
+    Stopping the process loses no data: a migration resumes the VM on its target only after it has moved the
+    configuration, so the VM has never run there.
+    """
+    for vmid, node in cluster.guest_inventory.running_unowned:
+        guest = cluster.guests_by_vmid.get(vmid)
+        if guest and guest.owner_down and (guest.node, guest.type, guest.known_lock) == (lost, "qemu", "migrate"):
+            message = f"a QEMU process on {node} still waits for the interrupted migration of VM {vmid} from {lost}"
+            stop = native_step(f"Stop that process on {node}", f"systemctl stop {vmid}.scope", node=node)
+            yield RUNS_WITHOUT_CONF.finding(str(vmid), message, fix=(stop,))

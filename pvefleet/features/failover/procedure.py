@@ -40,7 +40,6 @@ from pvefleet.features.failover.decide import FailoverOptions, decide_failover, 
 from pvefleet.features.failover.decision import Decision, Relocated
 from pvefleet.features.failover.import_steps import end_imports_step, verify_replicas_step, with_rollback_after_import
 from pvefleet.features.failover.intended import guests_to_owe
-from pvefleet.features.failover.migration_targets import waiting_target_findings
 from pvefleet.features.failover.refusal import refusal_advice
 from pvefleet.features.failover.salvage_steps import set_aside_steps
 from pvefleet.features.failover.start_steps import health_step, start_steps
@@ -172,7 +171,7 @@ class Failover(Procedure[Premise]):
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         yield from failover_findings.failover_findings(cluster, self.wish)
-        yield from waiting_target_findings(cluster, self.wish.lost)
+        yield from failover_findings.waiting_target_findings(cluster, self.wish.lost)
         if any(unread_import_findings(cluster, {node.name for node in cluster.nodes})):
             yield from unread_import_findings(cluster, {guest.target for guest in self._decide(cluster).going})
         yield from last_seen_findings(cluster)
