@@ -56,6 +56,7 @@ from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.guests.steps.leftovers import guest_repairs
 from pvefleet.features.guests.steps.pending_imports import stale_import_findings, unread_import_findings
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
+from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import move_request
 from pvefleet.features.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.features.migration.destination import PLAN_READS, Migration, MigrationMode
@@ -125,12 +126,16 @@ class Premise:
     spread_orders: tuple[move_request.Premise, ...] = field(default=(), compare=False)
     recorded: tuple[int, ...] = field(default=(), compare=False)
 
+    @property
+    def migrations(self) -> tuple[Migration, ...]:
+        """The migrations, whether or not a target was named."""
+        return (*self.trips, *self.spread)
 
-def _guest_labels(premise: Premise) -> list[str]:
-    """Return the labels of the guests that move, such as ``VM 100``."""
-    going = [(migration.type, migration.vmid) for migration in (*premise.trips, *premise.spread)]
-    going += [(recovery.guest.type, recovery.guest.vmid) for recovery in premise.from_copies]
-    return [f"{TYPE_LABELS[kind]} {vmid}" for kind, vmid in going]
+    @property
+    def promises(self) -> tuple[GuestPromise, ...]:
+        """The planned state of each guest that is migrated or recovered."""
+        recovered = (from_replica.promise_of(recovery.guest) for recovery in self.from_copies)
+        return (*map(promise_of, self.migrations), *recovered)
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +165,8 @@ class _MigrationProcedure(Procedure[Premise]):
         return self.action.format(guests="guests", to=self.to or "other nodes")
 
     def detailed_summary(self, premise: Premise) -> str:
-        return self.action.format(guests=named(_guest_labels(premise), "guest"), to=self.to or "other nodes")
+        guests = named([promise.label for promise in premise.promises], "guest")
+        return self.action.format(guests=guests, to=self.to or "other nodes")
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         plan = self._plan(cluster)
@@ -203,7 +209,7 @@ class _MigrationProcedure(Procedure[Premise]):
         return Confirmation(f"recover {vmids} from replica")
 
     def impact(self, premise: Premise, cluster: Cluster) -> tuple[str, ...]:
-        migrations = (*premise.trips, *premise.spread)
+        migrations = premise.migrations
         targets, orders = {guest.ha: guest.target for guest in migrations}, (*premise.orders, *premise.spread_orders)
         along = [promise for order in orders for promise in order.promises(targets[order.sid])]
         copies = estimate_promised(cluster, along) | {guest.vmid: guest.estimate for guest in migrations}
@@ -243,24 +249,18 @@ class _MigrationProcedure(Procedure[Premise]):
         return Premise(pve_names[self.to], plan.migrations, plan.from_replicas, names, ha_orders)
 
     def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
-        migrated = (migration.vmid for migration in (*premise.trips, *premise.spread))
-        return (*migrated, *(recovery.guest.vmid for recovery in premise.from_copies))
+        return tuple(promise.vmid for promise in premise.promises)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a lane for each guest, then verify all guests: a guest can die while other guests still migrate."""
         lanes = tuple(self._guest_lanes(premise))
         yield from lanes
         if len(lanes) > 1:
-            promises = (
-                *map(promise_of, (*premise.trips, *premise.spread)),
-                *(from_replica.promise_of(replica.guest) for replica in premise.from_copies),
-            )
-            yield Lane(guest_state.verification_step(promises), final=True)
+            yield Lane(guest_state.verification_step(premise.promises), final=True)
 
     def _guest_lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a lane for each guest, so that a failed guest does not block the others."""
-        going = (*premise.trips, *premise.spread)
-        by_sid = {migration.ha: migration for migration in going}
+        by_sid = {migration.ha: migration for migration in premise.migrations}
         for order in (*premise.orders, *premise.spread_orders):
             together = [by_sid[sid] for sid in (order.sid, *order.along) if sid in by_sid]
             before = tuple(
@@ -268,7 +268,7 @@ class _MigrationProcedure(Procedure[Premise]):
             )
             for lane in MoveRequest(MIGRATE, order.sid, by_sid[order.sid].target).lanes(order):
                 yield replace(lane, steps=(*before, *lane.steps, *_forget_steps(premise, together)))
-        for guest in (migration for migration in going if not migration.ha):
+        for guest in (migration for migration in premise.migrations if not migration.ha):
             move = self.move_step(guest, premise.takers.get(guest.target, premise.target))
             yield self.guest_lane(guest, move, *_forget_steps(premise, [guest]))
         for recovery in premise.from_copies:
@@ -282,7 +282,7 @@ class _MigrationProcedure(Procedure[Premise]):
 
     def run_details(self, outcome: Outcome[Premise]) -> Details:
         premise = outcome.premise
-        rows = (*map(self._row, (*premise.trips, *premise.spread)), *map(recovery_row, premise.from_copies))
+        rows = (*map(self._row, premise.migrations), *map(recovery_row, premise.from_copies))
         return Details(guests=rows if outcome.done else ())
 
     def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
@@ -303,7 +303,7 @@ class _MigrationProcedure(Procedure[Premise]):
                     "guest does not use it, but removing the guest or its unused disks can delete it"
                 )
         if outcome.undone:
-            moved = [guest for guest in (*premise.trips, *premise.spread) if f"move/{guest.vmid}" in outcome.acted]
+            moved = [guest for guest in premise.migrations if f"move/{guest.vmid}" in outcome.acted]
             for source in dict.fromkeys(guest.source for guest in moved):
                 vmids = ",".join(str(guest.vmid) for guest in moved if guest.source == source)
                 text = f"migrated guests stay on their new nodes; to move them back to {source}"
@@ -318,7 +318,8 @@ class _MigrationProcedure(Procedure[Premise]):
 
     def _row(self, guest: Migration) -> GuestMove:
         """Return the row for a migrated guest. Switchover and failback show the data loss, and not the method."""
-        return replace(migration_row(guest), how="")
+        row = migration_row(guest, by_ha=bool(guest.ha))
+        return row if self.mode is MigrationMode.MIGRATE else replace(row, how="")
 
     def _updates_replica(self, guest: Migration) -> bool:
         return bool(guest.job) and self.mode is not MigrationMode.MIGRATE
@@ -438,9 +439,6 @@ class Migrate(_MigrationProcedure):
     mode: ClassVar[MigrationMode] = MigrationMode.MIGRATE
     nothing_to_move: ClassVar[str] = "all selected guests are already on the target node"
     action: ClassVar[str] = "migrate {guests} to {to}"
-
-    def _row(self, guest: Migration) -> GuestMove:
-        return migration_row(guest, by_ha=bool(guest.ha))
 
 
 @dataclass(frozen=True, slots=True)
