@@ -248,7 +248,10 @@ def _owner(node: NodeFacts, members: Membership, names: NodeNames) -> Owner | No
 def has_no_zfs(seen: Seen[Any]) -> bool:
     """Return whether a node reports that it has no ZFS, and thus no ZFS disks. A missing program proves nothing."""
     problem = seen.problem
-    return problem is not None and problem.kind is ProblemKind.ABSENT and not problem.is_program_missing
+    if problem is None or problem.kind is not ProblemKind.ABSENT or problem.is_program_missing:
+        return False
+    # modprobe says so if the running kernel lacks the module. The node may then have pools that it cannot import.
+    return "not found" not in problem.message
 
 
 def _by_dataset(held: tuple[HeldSnapshot, ...]) -> Mapping[str, frozenset[str]]:
