@@ -121,3 +121,8 @@ def is_blocked(_cluster: Cluster, *, reason: str) -> Verdict:
 def check_cluster_nodes(cluster: Cluster, *, check: Check) -> Verdict:
     """Run *check* on only the nodes that belong to the cluster."""
     return check(restrict_to_nodelist(cluster))
+
+
+def passes_or_is_obsolete(cluster: Cluster, *, checks: tuple[Check, ...], later: Check) -> Verdict:
+    """Check a step whose effect a later event ends, such as a reboot. The step counts as done after that event."""
+    return MET if later(cluster).met else first_unmet(checks, cluster)

@@ -52,13 +52,14 @@ from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import disarm_steps
 from pvefleet.features.ha.disarm import DisarmHa
 from pvefleet.features.ha.resource_steps import IGNORED, STARTED, settings_of
-from pvefleet.features.maintenance import ceph_steps, node_outage
+from pvefleet.features.maintenance import ceph_steps
 from pvefleet.features.maintenance.ceph_steps import CephBefore
 from pvefleet.features.maintenance.guest_verdicts import SHUT_DOWN
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.guests.identity import identity_of
+from pvefleet.model.verdict import passes_or_is_obsolete
 
 
 @dataclass(frozen=True, slots=True)
@@ -308,7 +309,7 @@ def _disarm_step(premise: Premise, revert: Revert | None = None) -> ActionStep:
 def _done_once_off(step: StepWithGoal, premise: Premise) -> StepWithGoal:
     """Return *step* so that it counts as done once the first nodes are off."""
     are_off = partial(cluster_checks.were_powered_off, nodes=premise.turns[0], boots=premise.boots)
-    return step.wrap_done(partial(node_outage.passes_or_is_obsolete, outage=are_off))
+    return step.wrap_done(partial(passes_or_is_obsolete, later=are_off))
 
 
 def _running(cluster: Cluster) -> tuple[Guest, ...]:

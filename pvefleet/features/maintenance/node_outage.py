@@ -24,7 +24,7 @@ from pvefleet.model.advice.votes import missing_votes_fix
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum import votes
 from pvefleet.model.quorum.expected_votes import online_nodes
-from pvefleet.model.verdict import MET, Check, Verdict, first_unmet, unmet
+from pvefleet.model.verdict import MET, Check, Verdict, unmet
 
 TRAITS = Traits(
     depends_on=("quorum", "version", "guest_processes"),
@@ -112,11 +112,6 @@ def has_rebooted(cluster: Cluster, *, node: str, since: str) -> Verdict:
     if machine is None:
         return unmet(f"{node} is unreachable")
     return MET if machine.boot_id != since else unmet(f"{node} has not rebooted yet")
-
-
-def passes_or_is_obsolete(cluster: Cluster, *, checks: tuple[Check, ...], outage: Check) -> Verdict:
-    """Check a step that precedes the node's *outage*. The step counts as done once that outage has happened."""
-    return MET if outage(cluster).met else first_unmet(checks, cluster)
 
 
 def no_return_advice(node: str) -> Fix:

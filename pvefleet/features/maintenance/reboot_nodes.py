@@ -60,6 +60,7 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes import next_boot
 from pvefleet.model.quorum import qdevice, votes
 from pvefleet.model.quorum.timers import cluster_timers
+from pvefleet.model.verdict import passes_or_is_obsolete
 
 _BOOT_TIMEOUT = 1200.0
 """Seconds. A server with a lot of memory needs minutes before it even begins to boot."""
@@ -411,4 +412,4 @@ def _promises_after(turn: Turn, premise: Premise) -> tuple[GuestPromise, ...]:
 def _before_reboot(step: StepWithGoal, turn: Turn) -> StepWithGoal:
     """Return *step* so that a resumed run does not repeat it after the reboot."""
     has_rebooted = partial(node_outage.has_rebooted, node=turn.emptied.node, since=turn.boot)
-    return step.wrap_done(partial(node_outage.passes_or_is_obsolete, outage=has_rebooted))
+    return step.wrap_done(partial(passes_or_is_obsolete, later=has_rebooted))

@@ -23,6 +23,7 @@ from pvefleet.features.maintenance.drain_plan import DrainPlan
 from pvefleet.features.migration.destination import PLAN_READS
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.verdict import passes_or_is_obsolete
 
 _POWER_OFF_TIMEOUT = 600.0
 
@@ -67,7 +68,7 @@ class Shutdown(EmptyNode):
         noout = ceph_steps.node_noout_step(self.node, premise.through, by=by, accepted=self.accepted)
         emptying: list[Step] = [*node_steps.eject_steps(premise)]
         # A resumed run cannot read that a guest was shut down from a node that is already off.
-        or_off = partial(node_outage.passes_or_is_obsolete, outage=partial(node_outage.is_offline, node=self.node))
+        or_off = partial(passes_or_is_obsolete, later=partial(node_outage.is_offline, node=self.node))
         for guest in premise.stops:
             *before, stop = stop_steps.stop_steps(guest, premise)
             emptying += [*before, stop.wrap_done(or_off)]

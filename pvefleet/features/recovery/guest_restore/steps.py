@@ -34,7 +34,7 @@ from pvefleet.features.recovery.guest_restore.scripts import GuestCommands
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.quorum.expected_votes import are_confirmed_down
 from pvefleet.model.runs import detached_tasks
-from pvefleet.model.verdict import MET, Check, Verdict, failed_permanently, first_unmet
+from pvefleet.model.verdict import Check, Verdict, failed_permanently, passes_or_is_obsolete
 
 _QUEUE_AHEAD = 100
 _SMALL_BACKUP = 256 * 2**20
@@ -89,10 +89,6 @@ def restore_lanes(
 def volume_places(guest: RestoredGuest) -> Iterator[pending_imports.Place]:
     """Yield the nodes on which the restore creates or renames volumes of *guest*."""
     return ((node, guest.vmid) for node in dict.fromkeys((guest.node, *(volume.node for volume in guest.volumes))))
-
-
-def _is_restored_or(cluster: Cluster, *, restored: Check, checks: tuple[Check, ...]) -> Verdict:
-    return MET if restored(cluster).met else first_unmet(checks, cluster)
 
 
 def _requires_restore(cluster: Cluster, *, restored: Check, idle: Check) -> Verdict:
@@ -362,7 +358,7 @@ class _GuestSteps:
 
     def _unless_restored(self, step: ActionStep) -> ActionStep:
         """Return an undo step that skips a restored guest, which may already have new data."""
-        return step.wrap_done(partial(_is_restored_or, restored=self._restored()))
+        return step.wrap_done(partial(passes_or_is_obsolete, later=self._restored()))
 
     def _start(self, pause: int, *, queues: bool) -> ActionStep:
         guest, old = self.guest, self.guest.old
