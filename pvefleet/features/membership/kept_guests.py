@@ -25,7 +25,7 @@ def other_instances(cluster: Cluster, name: str) -> Mapping[int, str]:
     for vmid, conf in cluster.node(name).own_configs.or_else({}).items():
         keys = (*sorted(guest_identifiers(conf)), vmid)
         if guest := next((by_key[key] for key in keys if key in by_key), None):
-            is_running = any(instance.node == guest.node for instance in comparison.instances.get(guest.vmid, ()))
+            is_running = guest.node in cluster.nodes_with_process.get(guest.vmid, ())
             state = "is running" if is_running else "exists"
             found[vmid] = f"the cluster's guest {guest.vmid} {state} on {guest.node}"
         elif discrepancies := comparison.of(vmid):

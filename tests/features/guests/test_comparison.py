@@ -207,7 +207,7 @@ def test_second_instance_is_found_without_reading_any_storage() -> None:
     comparison = compare_with_config(facts)
 
     assert [(found.kind, found.node) for found in comparison.of(200)] == [(Difference.SECOND_INSTANCE, "pve02")]
-    assert [instance.node for instance in comparison.instances[200]] == ["pve01", "pve02"]
+    assert list(facts.nodes_with_process[200]) == ["pve01", "pve02"]
     assert [finding.message for finding in discrepancy_findings(facts, comparison)] == [
         "guest 200 is running on pve01 and pve02 at the same time"
     ]

@@ -54,7 +54,7 @@ def _node_that_ran_last(cluster: Cluster, comparison: Comparison, guest: Guest) 
     nodes = {discrepancy.node for discrepancy in found if discrepancy.volume and discrepancy.kind in _ON_OTHER_NODE}
     local = [volume for volume in comparison.volumes.get(guest.vmid, ()) if not volume.is_shared]
     own = [volume for volume in local if volume.node == guest.node]
-    is_running_elsewhere = any(instance.node not in nodes for instance in comparison.instances.get(guest.vmid, ()))
+    is_running_elsewhere = not nodes.issuperset(cluster.nodes_with_process.get(guest.vmid, ()))
     if len(nodes) != 1 or is_running_elsewhere or not all(volume.is_unchanged_replica for volume in own):
         return ""
     # The move must not leave a disk behind that only the guest's node has.
@@ -114,7 +114,7 @@ def _attach_disks(
         command += f" && pct rescan --vmid {guest.vmid}"
     shutdown = pvefleet_step("Shut down the guest", TaskCall("guest.shutdown", guest.vmid))
     return (
-        *([shutdown] if guest.vmid in comparison.instances else []),
+        *([shutdown] if guest.vmid in cluster.nodes_with_process else []),
         native_step(f"Attach the disks as in the newer backup, on {guest.node}", command, node=guest.node),
         _continue_on(cluster, guest.vmid, guest.node),
         _show_config("To compare the other settings", point),

@@ -21,7 +21,7 @@ from pvefleet.facts.observation import polled
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.comparison import disks
-from pvefleet.features.guests.comparison.model import Archives, Comparison, Difference, Discrepancy, Doubt, Instance
+from pvefleet.features.guests.comparison.model import Archives, Comparison, Difference, Discrepancy, Doubt
 from pvefleet.features.guests.comparison.staleness import (
     awaits_verification,
     is_from_rebuild,
@@ -85,7 +85,7 @@ def _without_archives(cluster: Cluster) -> Comparison:
     gaps = (Doubt(gap.storage or gap.node, gap.reason, gap.node) for gap in listed_backups(cluster).gaps)
     doubts += (gap for gap in gaps if gap.subject not in unread)
     discrepancies = [*_second_instances(cluster), *(_compare_data(cluster, listing) if has_volumes else ())]
-    return Comparison(_by_vmid(discrepancies), tuple(doubts), _instances(cluster), listing.by_vmid)
+    return Comparison(_by_vmid(discrepancies), tuple(doubts), listing.by_vmid)
 
 
 def _by_vmid(discrepancies: list[Discrepancy]) -> Mapping[int, tuple[Discrepancy, ...]]:
@@ -123,13 +123,6 @@ def _compare_archives(cluster: Cluster, archives: Archives) -> Iterator[Discrepa
             cause = f": {seen.problem.message}" if seen and seen.problem else ""
             reason = f"the configuration in the newer backup {point.volid} could not be read{cause}"
             yield Discrepancy(point.vmid, Difference.NEWER_CONFIG, reason, point.nodes[0], volume=point.volid)
-
-
-def _instances(cluster: Cluster) -> Mapping[int, tuple[Instance, ...]]:
-    return {
-        vmid: tuple(Instance(vmid, name, name in cluster.outside_hosts) for name in names)
-        for vmid, names in cluster.nodes_with_process.items()
-    }
 
 
 def _second_instances(cluster: Cluster) -> Iterator[Discrepancy]:

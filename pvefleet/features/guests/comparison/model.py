@@ -102,27 +102,17 @@ class Doubt:
 
 
 @dataclass(frozen=True, slots=True)
-class Instance:
-    """The process of a guest. *is_outside* is true on a host that is not a member of the cluster."""
-
-    vmid: int
-    node: str
-    is_outside: bool
-
-
-@dataclass(frozen=True, slots=True)
 class Comparison:
     """What the configuration does not explain, and what was found.
 
     Attributes:
         by_vmid: the discrepancies, including leftovers, in the order of the VMIDs.
-        instances, volumes: all that were found, by VMID.
+        volumes: all that were found, by VMID.
         archives: as passed to the comparison; None if the configurations in the backups were not read.
     """
 
     by_vmid: Mapping[int, tuple[Discrepancy, ...]]
     doubts: tuple[Doubt, ...] = ()
-    instances: Mapping[int, tuple[Instance, ...]] = field(default_factory=dict)
     volumes: Mapping[int, tuple[GuestVolume, ...]] = field(default_factory=dict)
     archives: Archives | None = None
 

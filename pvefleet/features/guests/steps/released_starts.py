@@ -22,7 +22,7 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.section import Reads
 from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.comparison.compare import compare_instances
-from pvefleet.features.guests.comparison.model import Difference, Instance
+from pvefleet.features.guests.comparison.model import Difference
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.pending_imports import blocking_import_findings
 from pvefleet.model.cluster import Cluster
@@ -241,22 +241,21 @@ def _instances_elsewhere(cluster: Cluster, starts: Sequence[_Start]) -> dict[int
     for start in starts:
         if (first := first_owners.setdefault(start.vmid, start.owner)) != start.owner:
             found[start.vmid] = f"guest {start.vmid} would start on both {first} and {start.owner}"
-        running = [
-            other.node for other in comparison.instances.get(start.vmid, ()) if _has_cluster_vmid(cluster, other)
-        ]
+        nodes = cluster.nodes_with_process.get(start.vmid, ())
+        running = [node for node in nodes if _has_cluster_vmid(cluster, start.vmid, node)]
         running += [other.node for other in comparison.of(start.vmid) if other.kind is Difference.SECOND_INSTANCE]
         if running:
             found[start.vmid] = f"guest {start.vmid} is running on {running[0]}"
     return found
 
 
-def _has_cluster_vmid(cluster: Cluster, instance: Instance) -> bool:
+def _has_cluster_vmid(cluster: Cluster, vmid: int, node: str) -> bool:
     """Check that the VMID alone identifies the process. A host outside the cluster may have unrelated guests."""
-    if not instance.is_outside:
+    if node not in cluster.outside_hosts:
         return True
     # A separated member moves its configurations away before it rejoins, while its guests keep running.
-    has_config = any(guest.vmid == instance.vmid for guest in cluster.node(instance.node).known_guests.or_else(()))
-    return cluster.outside_hosts[instance.node] is Standing.HALF_JOINED and not has_config
+    has_config = any(guest.vmid == vmid for guest in cluster.node(node).known_guests.or_else(()))
+    return cluster.outside_hosts[node] is Standing.HALF_JOINED and not has_config
 
 
 def _other_owner(cluster: Cluster, start: _Start) -> str:

@@ -57,8 +57,8 @@ def unread_findings(cluster: Cluster, comparison: Comparison) -> Iterator[Findin
 
 def _fix_for_guest(cluster: Cluster, comparison: Comparison, vmid: int) -> Fix:
     """Return the way to the guest's newest data; no steps if only the operator can judge its disks."""
-    guest, instances = cluster.guests_by_vmid.get(vmid), comparison.instances.get(vmid, ())
-    members = [instance.node for instance in instances if not instance.is_outside]
+    guest, instances = cluster.guests_by_vmid.get(vmid), cluster.nodes_with_process.get(vmid, ())
+    members = [node for node in instances if node not in cluster.outside_hosts]
     if guest and is_from_rebuild(cluster, vmid) and len(instances) == len(members) == 1 and guest.node not in members:
         # The guest has migrated since the backup, and has kept running.
         return move_config(cluster, guest, members[0])
