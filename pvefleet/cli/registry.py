@@ -88,7 +88,7 @@ FUNCTIONS = {
     "report_runbook": "pvefleet.features.runbooks.run_report:run_report",
     "resume_runbook": "pvefleet.features.runbooks.run_command:resume",
     "close_runbook": "pvefleet.features.runbooks.run_command:close",
-    "rescue_after_run": "pvefleet.features.guests.rescue_after_run:rescue_command",
+    "rescue_after_run": "pvefleet.features.guests.rescue:rescue_command",
     "examine_failures": "pvefleet.features.diagnosis.failed_step_command:journal_failures",
     "back_up_nodes": "pvefleet.features.recovery.backup.before_change:back_up_nodes",
     "new_announcer": "pvefleet.features.agent.alerts.announcement:Announcer",

@@ -14,7 +14,7 @@ from pvefleet.core.findings.rescue import failover_command
 from pvefleet.engine import journal_copies
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.state_machine import Phase
-from pvefleet.features.guests.rescue_after_run import rescue_command
+from pvefleet.features.guests.rescue import rescue_command
 from pvefleet.transport.environment import Environment
 from tests.advice.clusters import Cluster, Layout
 from tests.journeys.limits import assert_at_most

@@ -11,12 +11,12 @@ from parsers.manager_status import ServiceStatus
 from pvefleet.core.findings.failover import HA_NOT_RECOVERING
 from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.features.failover.decision import Decision, NotMoved, Risk
-from pvefleet.features.failover.intended import intended_states
 from pvefleet.features.failover.placement import PlacementTerms, place_guests
 from pvefleet.features.failover.starts import (
     DEFAULT_START,
     StartPolicy,
     forecast_states,
+    intended_states,
     is_wanted_running,
 )
 from pvefleet.features.guests.backup.other_site import site_held_for

@@ -25,7 +25,8 @@ from pvefleet.features.failover.prepare_disks import (
     starting_from,
 )
 from pvefleet.features.failover.salvage_steps import set_aside_steps
-from pvefleet.features.failover.takeover_steps import CONFIG_DIRECTORIES, disable_jobs_step, enable_jobs_step
+from pvefleet.features.failover.takeover_steps import disable_jobs_step, enable_jobs_step
+from pvefleet.features.guests.locks.removal import CONFIG_DIRECTORIES
 from pvefleet.features.guests.needs import Needs
 from pvefleet.features.guests.placement.target_node import TargetNode
 from pvefleet.features.guests.replicas.guest_age import known_since

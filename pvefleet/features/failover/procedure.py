@@ -39,11 +39,10 @@ from pvefleet.features.failover import jobs as failover_jobs
 from pvefleet.features.failover.decide import FailoverOptions, decide_failover, last_possible_write
 from pvefleet.features.failover.decision import Decision, Relocated
 from pvefleet.features.failover.import_steps import end_imports_step, verify_replicas_step, with_rollback_after_import
-from pvefleet.features.failover.intended import guests_to_owe
 from pvefleet.features.failover.refusal import refusal_advice
 from pvefleet.features.failover.salvage_steps import set_aside_steps
 from pvefleet.features.failover.start_steps import health_step, start_steps
-from pvefleet.features.failover.starts import start_notes
+from pvefleet.features.failover.starts import guests_to_owe, start_notes
 from pvefleet.features.failover.takeover_steps import (
     Takeover,
     disable_jobs_step,

@@ -28,7 +28,7 @@ from pvefleet.features.failover.prepare_disks import (
     preparation_title,
     prepare_command,
 )
-from pvefleet.features.guests.locks.removal import unlock_command
+from pvefleet.features.guests.locks.removal import CONFIG_DIRECTORIES, unlock_command
 from pvefleet.features.guests.placement.replica_fit import reenabling_loses_no_data
 from pvefleet.features.guests.replicas import jobs as replication_jobs
 from pvefleet.features.guests.steps import gates
@@ -42,8 +42,6 @@ from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.runs import detached_tasks as detached_rules
 from pvefleet.model.verdict import Check
 
-CONFIG_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
-"""The directory in which a node keeps the configurations of each guest type."""
 _MOVE_SECONDS = 5.0
 """A rename in /etc/pve takes milliseconds, but it waits for the other nodes if the cluster is under load."""
 PROPAGATION_SECONDS = 15.0

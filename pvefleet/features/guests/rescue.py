@@ -7,7 +7,7 @@ that the guest has written to. All are in the cluster, so the stage is the same 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any
@@ -19,6 +19,7 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.guests.unsynced_replicas import unsynced_replicas
 from pvefleet.facts.pve.ha import HA_RECOVERIES
+from pvefleet.facts.section import Reads
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.guests import ha_recoveries
 from pvefleet.features.guests.replicas.lost_disks import guests_without_disks
@@ -298,3 +299,14 @@ def rescue_advice(cluster: Cluster, home: str = "") -> Fix:
 def advice_after_run(outcome: Outcome[Any], home: str = "") -> Fix:
     """Return :func:`rescue_advice` from a new poll; no steps if the run is only shown from its journal."""
     return rescue_advice(outcome.observe(READS), home) if outcome.observe else ()
+
+
+def rescue_command(
+    observe: Callable[[Reads], Cluster], nodes: Collection[str], down: Collection[str]
+) -> TaskCall | None:
+    """Return the next command for the guests of the run's *nodes*, or None if none is being rescued.
+
+    A failover is advised only from the nodes that are confirmed *down*. The run may have shut another down on purpose.
+    """
+    guests = rescued_guests(observe(READS)).values()
+    return next_command([guest for guest in guests if guest.home in (down if guest.node == guest.home else nodes)])

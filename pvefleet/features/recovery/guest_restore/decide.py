@@ -15,8 +15,13 @@ from pvefleet.core.storage.types import is_local_zfs, is_shared
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.facts.backup import takeovers
-from pvefleet.features.failover.intended import guests_to_owe, intended_states
-from pvefleet.features.failover.starts import DEFAULT_START, forecast_states, is_wanted_running
+from pvefleet.features.failover.starts import (
+    DEFAULT_START,
+    forecast_states,
+    guests_to_owe,
+    intended_states,
+    is_wanted_running,
+)
 from pvefleet.features.guests.backup import hold, other_site, standby
 from pvefleet.features.guests.needs import Needs, needs_from_config
 from pvefleet.features.guests.selector import named_vmids, parse

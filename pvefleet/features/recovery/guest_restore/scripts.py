@@ -11,7 +11,7 @@ from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine.attempts import RECORD_FUNCTION
 from pvefleet.engine.commands import REFUSED, UNLIMITED, Command, Queued
 from pvefleet.facts.runs.detached import FOLDER
-from pvefleet.features.failover.takeover_steps import CONFIG_DIRECTORIES
+from pvefleet.features.guests.locks.removal import CONFIG_DIRECTORIES
 from pvefleet.features.guests.sources.archive_configs import DiskContent
 from pvefleet.features.guests.steps.guest_lanes import BEGIN_SECONDS
 from pvefleet.features.recovery.guest_restore import progress
