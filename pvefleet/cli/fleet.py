@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -184,18 +184,17 @@ class Fleet:
 
     def read_nodes(self, facts_script: FactsScript, nodes: Sequence[Node]) -> tuple[Outcome[NodeReading], ...]:
         """Run a facts script on *nodes* in parallel, with timeouts that follow each node's load."""
+        return self.read_each({node.name: facts_script for node in nodes}, nodes)
+
+    def read_each(self, scripts: Mapping[str, FactsScript], nodes: Sequence[Node]) -> tuple[Outcome[NodeReading], ...]:
+        """Do the same with a script of its own for each node, on those of *nodes* that have one."""
         from pvefleet.facts.cluster import read_node
 
-        slow_node_seconds = self.policy.slow_node_seconds
-        read = partial(
-            read_node,
-            poll_script=facts_script,
-            nonce=self.environment.nonce(),
-            clock=self.environment.clock,
-            slow_node_seconds=slow_node_seconds,
-            on_busy=self.waits.note_busy,
-        )
-        return self.fan_out(read, nodes=nodes, seconds=facts_script.max_seconds(slow_node_seconds))
+        slow, nonce, clock = self.policy.slow_node_seconds, self.environment.nonce(), self.environment.clock
+        read = partial(read_node, nonce=nonce, clock=clock, slow_node_seconds=slow, on_busy=self.waits.note_busy)
+        seconds = max((script.max_seconds(slow) for script in scripts.values()), default=0.0)
+        asked = [node for node in nodes if node.name in scripts]
+        return self.fan_out(lambda node: read(node, scripts[node.name]), nodes=asked, seconds=seconds)
 
     def close(self) -> None:
         """Close every connection."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import islice
@@ -14,9 +14,8 @@ from pvefleet.cli.fleet import Fleet
 from pvefleet.core.bmc import BmcLog, Power, message_with_hint
 from pvefleet.core.errors import PvefleetError, UsageError
 from pvefleet.core.formatting import count, duration
-from pvefleet.core.node import Node, Outcome
 from pvefleet.facts.agent.black_box import BLACK_BOX
-from pvefleet.facts.cluster import NodeReading, facts_script, read_node
+from pvefleet.facts.cluster import facts_script
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.sources import Answers, Source
 from pvefleet.features.diagnosis.reboot_cause import guests, recording, shutdown, sources
@@ -278,7 +277,10 @@ class _Investigator:
         self._answers = {}
         if not wanted:
             return
-        outcomes = recording.load_round(fleet.replay, round_name) if fleet.replay else _query_nodes(fleet, wanted)
+        if fleet.replay:
+            outcomes = recording.load_round(fleet.replay, round_name)
+        else:
+            outcomes = fleet.read_each({name: facts_script(queries) for name, queries in wanted.items()}, fleet.nodes)
         if isinstance(fleet.record, Path) and not fleet.replay:
             recording.save_round(fleet.record, round_name, self._facts, outcomes)
         by_node = {outcome.node: outcome for outcome in outcomes}
@@ -307,17 +309,6 @@ class _Investigator:
         shift = self._shifts[node] if shift is None else shift
         parser = partial(sources.parse_journal, node=node, origin=origin, shift=shift)
         return self._parse(node, source, "the journal", parser) if source else None
-
-
-def _query_nodes(fleet: Fleet, wanted: Mapping[str, Sequence[Source]]) -> Sequence[Outcome[NodeReading]]:
-    scripts = {member: facts_script(queries) for member, queries in wanted.items()}
-    slow, nonce, clock = fleet.policy.slow_node_seconds, fleet.environment.nonce(), fleet.environment.clock
-
-    def read(node: Node) -> NodeReading:
-        return read_node(node, scripts[node.name], nonce=nonce, clock=clock, slow_node_seconds=slow)
-
-    seconds = max(script.max_seconds(slow) for script in scripts.values())
-    return fleet.fan_out(read, nodes=[node for node in fleet.nodes if node.name in scripts], seconds=seconds)
 
 
 def _has_black_box(cluster: Cluster) -> bool | None:

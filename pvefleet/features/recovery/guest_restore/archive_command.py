@@ -6,9 +6,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from pvefleet.cli.fleet import Fleet
-from pvefleet.core.node import Node
 from pvefleet.facts.backup.backups import RestorePoint
-from pvefleet.facts.cluster import NodeReading, facts_script, read_node
+from pvefleet.facts.cluster import facts_script
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.sources import Answers
 from pvefleet.features.guests.sources.archive_configs import (
@@ -41,14 +40,7 @@ def _read_batches(
 ) -> Iterator[tuple[RestorePoint, Seen[ArchiveConfig]]]:
     types = {node: {point.volid: point.type for point in batch} for node, batch in batches.items()}
     scripts = {node: facts_script([archive_configs_source(list(types[node]))]) for node in batches}
-    nonce, slow_node_seconds = fleet.environment.nonce(), fleet.policy.slow_node_seconds
-
-    def read(node: Node) -> NodeReading:
-        clock = fleet.environment.clock
-        return read_node(node, scripts[node.name], nonce=nonce, clock=clock, slow_node_seconds=slow_node_seconds)
-
-    seconds = max(script.max_seconds(slow_node_seconds) for script in scripts.values())
-    for outcome in fleet.fan_out(read, nodes=[node for node in fleet.nodes if node.name in batches], seconds=seconds):
+    for outcome in fleet.read_each(scripts, fleet.nodes):
         answers = outcome.value.answers if outcome.value else Answers({}, 0.0, 0.0, missing=str(outcome.error))
         configs = parse_archive_configs(answers, types[outcome.node])
         yield from ((point, configs[point.volid]) for point in batches[outcome.node])
