@@ -51,12 +51,10 @@ def watchdog_findings(cluster: Cluster, kind: Kind) -> Iterator[Finding]:
         yield kind.finding(name, cluster_health.describe_watchdog(cluster, name))
 
 
-def staged_or_written(cluster: Cluster, *, later: Sequence[str]) -> Verdict:
-    """Check that every node has staged the first SHA-256 digest in *later*, or that one of them is already written."""
-    if conf_is_written(cluster, digests=later).met:
-        return MET
+def conf_is_staged(cluster: Cluster, *, digest: str) -> Verdict:
+    """Check that every node has staged the corosync.conf with this SHA-256 *digest*."""
     for node in cluster.nodes:
-        if node[FALLBACK].value.new != later[0]:
+        if node[FALLBACK].value.new != digest:
             return unmet(f"the new corosync.conf is not staged on {node.name}")
     return MET
 
@@ -70,13 +68,6 @@ def staged_conf_is_valid(cluster: Cluster) -> Verdict:
         if result != "ok":
             return unmet(f"corosync on {node.name} would reject the new configuration: {result}")
     return MET
-
-
-def armed_or_written(cluster: Cluster, *, version: int, seconds: float, later: Sequence[str]) -> Verdict:
-    """Check that :func:`rollback_is_armed` passes, or that one of the SHA-256 digests in *later* is already written."""
-    if conf_is_written(cluster, digests=later).met:
-        return MET
-    return rollback_is_armed(cluster, version=version, seconds=seconds)
 
 
 def rollback_is_armed(cluster: Cluster, *, version: int, seconds: float) -> Verdict:

@@ -35,7 +35,7 @@ from pvefleet.model.quorum import votes
 from pvefleet.model.quorum.config_consistency import running_config_version
 from pvefleet.model.quorum.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
 from pvefleet.model.quorum.totem import ConfEdit, Timers
-from pvefleet.model.verdict import MET, Check, Verdict, unmet
+from pvefleet.model.verdict import MET, Check, Verdict, passes_or_is_obsolete, unmet
 
 READS = frozenset({COROSYNC, COROSYNC_START, HA, FALLBACK})
 """The sections that are needed to plan these steps."""
@@ -202,6 +202,11 @@ class EditSteps:
         """The time needed to re-arm the timer on every node before the previous deadline."""
         return _SLACK + _SECONDS_PER_NODE * len(self.premise.nodes)
 
+    @property
+    def _is_written(self) -> Check:
+        """The check that this edit or a later one is written."""
+        return partial(change_checks.conf_is_written, digests=self.later)
+
     def _arm_commands(self) -> tuple[Command, ...]:
         seconds = self._rollback_seconds + math.ceil(self._rearm_seconds)
         return tuple(rollback_timer.arm_command(name, seconds) for name in self.premise.nodes)
@@ -221,11 +226,11 @@ class EditSteps:
             act=tuple(
                 rollback_timer.stage_command(name, self.edit, premise.ids, connections) for name in premise.nodes
             ),
-            done=(partial(change_checks.staged_or_written, later=self.later),),
+            done=(partial(change_checks.conf_is_staged, digest=self.later[0]),),
             timeout=_VERIFY_TIMEOUT,
             on_resume=OnResume.REPEAT,
             revert=Revert.in_lane(cancel),
-        )
+        ).wrap_done(partial(passes_or_is_obsolete, later=self._is_written))
 
     def arm_step(self, cancel: ActionStep, *, gate: tuple[Check, ...]) -> ActionStep:
         """Return the step that arms the rollback timer on every node, until the later step *cancel*."""
@@ -239,11 +244,11 @@ class EditSteps:
             gate_timeout=self._gate_timeout,
             parallel=True,
             act=self._arm_commands(),
-            done=(partial(change_checks.armed_or_written, version=version, seconds=min_remaining, later=self.later),),
+            done=(partial(change_checks.rollback_is_armed, version=version, seconds=min_remaining),),
             timeout=_VERIFY_TIMEOUT,
             on_resume=OnResume.REPEAT,
             revert=Revert.in_lane(cancel),
-        )
+        ).wrap_done(partial(passes_or_is_obsolete, later=self._is_written))
 
     def write_step(self) -> ActionStep:
         """Return the step that writes the file to /etc/pve and verifies the cluster."""
@@ -260,7 +265,7 @@ class EditSteps:
                 write_command(self.premise.editor, self.edit.text, version, (self.base,), self._rollback_seconds),
             ),
             gives_quorum=ReleasedStarts(),
-            done=(partial(change_checks.conf_is_written, digests=self.later),),
+            done=(self._is_written,),
             # Check the links first: they are the earliest sign that the change has isolated a node.
             settled=(
                 partial(change_checks.links_are_connected, links=links),

@@ -19,7 +19,7 @@ from pvefleet.features.membership.delnode import LeavingNode
 from pvefleet.features.replication.steps import OldJob, RemovalMode, delete_step
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import effective_target
-from pvefleet.model.verdict import MET, Check, Verdict, first_unmet, unmet
+from pvefleet.model.verdict import MET, Verdict, first_unmet, passes_or_is_obsolete, unmet
 
 ALL_GUESTS = DrainOptions(include_stopped=True)
 _CRM_ELECTION_TIMEOUT = 300.0
@@ -66,7 +66,10 @@ def drain_for_removal_steps(
     if not (in_maintenance or emptied.without_maintenance):
         yield node_steps.maintenance_step(emptied, ended_by=end_maintenance_step(leaving))
     yield from node_steps.migration_steps(emptied)
-    yield node_steps.wait_for_ha_step(emptied).wrap_done(partial(_passes_or_node_off, leaving=leaving))
+    # The node's maintenance is over once the node is off and owns no guests.
+    is_empty = partial(removal.has_no_guests, node=leaving.node, pve_name=leaving.pve_name)
+    has_left = partial(first_unmet, (partial(is_offline, node=leaving.node), is_empty))
+    yield node_steps.wait_for_ha_step(emptied).wrap_done(partial(passes_or_is_obsolete, later=has_left))
     for group in jobs:
         ids = tuple(job.id for job in group)
         yield delete_step(
@@ -91,15 +94,6 @@ def no_job_targets_another_node(cluster: Cluster, *, jobs: Sequence[str], node: 
         if job.id in jobs and (target := effective_target(view, job)) != node:
             return unmet(f"replication job {job.id} replicates to {target}, not to {node}")
     return MET
-
-
-def _passes_or_node_off(cluster: Cluster, *, checks: tuple[Check, ...], leaving: LeavingNode) -> Verdict:
-    """Check that *checks* pass, or that the node is already off and owns no guests. Its maintenance is over by then."""
-    off = (
-        partial(is_offline, node=leaving.node),
-        partial(removal.has_no_guests, node=leaving.node, pve_name=leaving.pve_name),
-    )
-    return MET if first_unmet(off, cluster).met else first_unmet(checks, cluster)
 
 
 def end_maintenance_step(leaving: LeavingNode) -> ActionStep:
