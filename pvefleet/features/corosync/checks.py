@@ -18,6 +18,7 @@ from pvefleet.core.findings.totem import (
     RUNNING_SETTINGS_DIFFER,
     SAME_VERSION_OTHER_CONTENT,
 )
+from pvefleet.core.grouping import grouped
 from pvefleet.core.report import LinkAddress
 from pvefleet.features.corosync.conf_edit import interface_of, syntax_findings
 from pvefleet.features.corosync.drift import drift_rows, flatten_conf
@@ -231,18 +232,9 @@ def _drift_findings(cluster: Cluster, drift: tuple[DriftRow, ...]) -> Iterator[F
         (Waits.RESTART, RESTART_PENDING, "corosync on {} must be restarted to apply changed settings"),
         (Waits.REFUSED, ADDRESS_CHANGED_IN_PLACE, "corosync on {} cannot apply a changed address to an active link"),
     ):
-        by_node: dict[str, list[str]] = {}
-        for row in drift:
-            if row.waits is waits:
-                line = (
-                    f"{row.key}: {_display_value(row.local)} in corosync.conf, {_display_value(row.running)} at runtime"
-                )
-                for name in row.nodes:
-                    by_node.setdefault(name, []).append(line)
-        nodes_by_evidence: dict[tuple[str, ...], list[str]] = {}
-        for name, lines in by_node.items():
-            if waits is not Waits.RELOAD or name not in behind:
-                nodes_by_evidence.setdefault(tuple(lines), []).append(name)
+        by_node = grouped((name, _describe_drift(row)) for row in drift if row.waits is waits for name in row.nodes)
+        explained = behind if waits is Waits.RELOAD else set()
+        nodes_by_evidence = grouped((tuple(lines), name) for name, lines in by_node.items() if name not in explained)
         for evidence, names in nodes_by_evidence.items():
             yield _finding_for_nodes(cluster, kind, names, template, evidence)
     late = sorted({name for row in drift if row.waits is Waits.NEXT_RELOAD for name in row.nodes})
@@ -259,8 +251,9 @@ def _finding_for_nodes(
     return kind.finding(subject, message.format(", ".join(names)), evidence, node=names[0])
 
 
-def _display_value(value: str | None) -> str:
-    return "not set" if value is None else value
+def _describe_drift(row: DriftRow) -> str:
+    in_file, at_runtime = ("not set" if value is None else value for value in (row.local, row.running))
+    return f"{row.key}: {in_file} in corosync.conf, {at_runtime} at runtime"
 
 
 def _or_none(read: Callable[[], T | None]) -> T | None:

@@ -11,6 +11,7 @@ from functools import partial
 
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.joining import JOIN_WILL_RESUME, LOGIN_PUBLIC_KEY_UNKNOWN, ONLY_MEMBER_MAY_SELF_FENCE
+from pvefleet.core.grouping import grouped
 from pvefleet.features.membership import preflight, preflight_network, preflight_node, removal
 from pvefleet.features.membership.preflight_records import Candidate, Pairs
 from pvefleet.model import cluster_health
@@ -101,11 +102,8 @@ def unreachable_apis(cluster: Cluster, joiners: Sequence[Candidate], pairs: Pair
     not_admitted = {
         joiner.name for joiner in pending_joiners(cluster, joiners) if not is_admitted(cluster, node=joiner.name).met
     }
-    blocked_sources: dict[str, list[str]] = {}
-    for pair in pairs.all if pairs else ():
-        if pair.api is False and pair.source in not_admitted:
-            blocked_sources.setdefault(pair.target, []).append(pair.source)
-    return blocked_sources
+    blocked = [pair for pair in pairs.all if pair.api is False] if pairs else []
+    return grouped((pair.target, pair.source) for pair in blocked if pair.source in not_admitted)
 
 
 def join_prechecks_pass(cluster: Cluster, *, joiner: Candidate, accepted: Collection[str]) -> Verdict:

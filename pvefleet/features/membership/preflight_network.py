@@ -21,6 +21,7 @@ from pvefleet.core.findings.preflight import (
     SSH_KEYS_NOT_EXCHANGED,
     SSH_PORT_CLOSED,
 )
+from pvefleet.core.grouping import grouped
 from pvefleet.features.membership.preflight_records import SLOW_LINK_MS, Pair, Pairs, Path
 from pvefleet.model.cluster import Cluster
 
@@ -101,13 +102,8 @@ def _port_findings(
     kind: Kind, port: int, cluster: Cluster, results: Sequence[tuple[Pair, bool | None]], joiners: Collection[str]
 ) -> Iterator[Finding]:
     """Yield a finding for each node that refuses connections on *port*, or a single finding if all nodes do."""
-    tried: dict[str, list[str]] = defaultdict(list)
-    refused: dict[str, list[str]] = defaultdict(list)
-    for pair, is_open in results:
-        if is_open is not None:
-            tried[pair.target].append(pair.source)
-        if is_open is False:
-            refused[pair.target].append(pair.source)
+    tried = grouped((pair.target, pair.source) for pair, is_open in results if is_open is not None)
+    refused = grouped((pair.target, pair.source) for pair, is_open in results if is_open is False)
     if len(tried) > 1 and refused == tried:
         yield kind.finding(cluster.name, f"no node accepts connections on TCP port {port}", nodes=",".join(tried))
         return

@@ -36,6 +36,7 @@ from pvefleet.features.membership import removal
 from pvefleet.features.membership.remove_drain import incoming_jobs
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests.guest import resource_id
 from pvefleet.model.membership import is_in_nodelist
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes import references as node_references
@@ -55,7 +56,6 @@ _REPAIR_FIRST = (
     manual_step("Repair the node before you remove it"),
     pvefleet_step("Show its state", TaskCall("cluster.status")),
 )
-_SID_PREFIXES = {"qemu": "vm", "lxc": "ct"}
 
 
 def removal_findings(cluster: Cluster, names: Sequence[str], *, dead: bool, provable: bool) -> Iterator[Finding]:
@@ -151,8 +151,8 @@ def _recovery_lines(cluster: Cluster, guests: Sequence[tuple[int, str]]) -> Iter
         yield "could not determine which of these guests are HA resources"
         return
     recovered = {sid for sid, resource in managed.items() if resource.state not in ("disabled", "ignored")}
-    by_ha = [str(vmid) for vmid, kind in guests if f"{_SID_PREFIXES[kind]}:{vmid}" in recovered]
-    others = [str(vmid) for vmid, kind in guests if f"{_SID_PREFIXES[kind]}:{vmid}" not in recovered]
+    by_ha = [str(vmid) for vmid, kind in guests if resource_id(kind, vmid) in recovered]
+    others = [str(vmid) for vmid, kind in guests if resource_id(kind, vmid) not in recovered]
     if by_ha:
         yield f"guests that HA recovers: {', '.join(by_ha)}"
     if others:
