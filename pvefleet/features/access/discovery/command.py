@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import difflib
-from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -45,7 +45,7 @@ def discover(
     if find_spec("paramiko") is None:
         hint = pvefleet_step("on a node, no hosts.toml is needed", TaskCall("cluster.status"))
         raise UsageError("cluster.discover is available only on a workstation", hint=hint)
-    fleet = replace(fleet, passphrase=cache(_passphrase_prompt(fleet.environment)))
+    fleet = replace(fleet, passphrase=cache(partial(_ask_passphrase, fleet.environment)))
     file = read_hosts_file(hosts_toml_to_write(fleet.environment))
     if not plan:
         file.require_writable()
@@ -78,11 +78,8 @@ def discover(
         if text != file.text:
             file.write(text)
         report = replace(report, state=DiscoveryState.WRITTEN)
-    discovered_fleet = open_cluster(fleet, inventory, cluster)
-    try:
+    with closing(open_cluster(fleet, inventory, cluster)) as discovered_fleet:
         return replace(report, status=cluster_status(discovered_fleet))
-    finally:
-        discovered_fleet.close()
 
 
 def _lines_to_show(file: HostsFile, text: str) -> tuple[str, ...]:
@@ -105,12 +102,9 @@ def _consent(environment: Environment, path: Path, *, yes: bool) -> None:
         raise Refused(f"canceled: {path} was not written")
 
 
-def _passphrase_prompt(environment: Environment) -> Callable[[Path], str | None]:
-    def passphrase(path: Path) -> str | None:
-        if not environment.interactive:
-            return None
-        from pvefleet.cli.views.prompt import ask_secret
+def _ask_passphrase(environment: Environment, path: Path) -> str | None:
+    if not environment.interactive:
+        return None
+    from pvefleet.cli.views.prompt import ask_secret
 
-        return ask_secret(f"Passphrase for {path}: ")
-
-    return passphrase
+    return ask_secret(f"Passphrase for {path}: ")

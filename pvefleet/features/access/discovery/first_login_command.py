@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -251,12 +252,10 @@ class FirstLogin:
             self._confirm_key(key, str(entry.endpoint), self.options.fingerprint)
         peers = tuple(peer for peer in self.inventory.nodes if peer.cluster == entry.cluster)
         (node,) = ssh_nodes((entry,), inventory, passphrase=self.fleet.passphrase, peers=peers, known_hosts=self.known)
-        try:
+        with closing(node):
             (outcome,) = self.fleet.fan_out(
                 self.read_view, nodes=(node,), seconds=SCRIPT.max_seconds(SLOW_NODE_SECONDS)
             )
-        finally:
-            node.close()
         if outcome.value is not None:
             return outcome.value
         error = outcome.error or NodeError(entry.name, f"{entry.name} did not respond")
