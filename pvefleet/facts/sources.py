@@ -415,3 +415,21 @@ def matching_lines(name: str, reason: str, pattern: re.Pattern[str], lines: Iter
         if not (match := pattern.fullmatch(line)):
             raise ParseError(name, reason, excerpt=line[:80])
         yield match
+
+
+def values_by_label(name: str, reason: str, labels: Iterable[str], text: str) -> dict[str, list[str]]:
+    """Return the values of the lines ``LABEL [VALUE]`` for each of *labels*. Raise ParseError for any other label."""
+    found: dict[str, list[str]] = {label: [] for label in labels}
+    for line in text.splitlines():
+        label, _, value = line.partition(" ")
+        if label not in found:
+            raise ParseError(name, reason, excerpt=line[:80])
+        found[label].append(value)
+    return found
+
+
+def yes_or_no(name: str, text: str) -> bool:
+    """Parse ``yes`` or ``no``. Raise a ParseError of the parser *name* for any other text."""
+    if text.strip() not in ("yes", "no"):
+        raise ParseError(name, "expected yes or no", excerpt=text[:80])
+    return text.strip() == "yes"

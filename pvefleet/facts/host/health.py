@@ -12,7 +12,7 @@ from parsers.errors import ParseError
 from pvefleet.facts.host.services import STATES_SOURCE, UnitStatus, parse_unit_states
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection, Section
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, values_by_label, yes_or_no
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,7 +187,7 @@ def names(answers: Answers) -> Seen[tuple[ResolvedName, ...]]:
 
 def synchronised(answers: Answers) -> Seen[bool]:
     """Return whether the kernel reports that the clock is synchronized by NTP."""
-    return answers.read("ntp", "timedatectl", _synchronised)
+    return answers.read("ntp", "timedatectl", lambda text: yes_or_no("timedatectl", text))
 
 
 def host_key_known(answers: Answers) -> Seen[bool] | None:
@@ -199,13 +199,8 @@ def host_key_known(answers: Answers) -> Seen[bool] | None:
 
 
 def _host_key_known(text: str) -> bool:
-    keys: dict[str, set[str]] = {"own": set(), "known": set()}
-    for line in text.splitlines():
-        label, _, key = line.partition(" ")
-        if label not in keys:
-            raise ParseError("host-key", "expected a host key or a known_hosts entry", excerpt=line[:80])
-        keys[label].add(key)
-    return not keys["known"] or bool(keys["own"] & keys["known"])
+    keys = values_by_label("host-key", "expected a host key or a known_hosts entry", ("own", "known"), text)
+    return not keys["known"] or any(key in keys["known"] for key in keys["own"])
 
 
 def _version(text: str) -> str:
@@ -259,13 +254,6 @@ def _key_files(text: str) -> tuple[str, ...]:
     if len(lines) != 1:
         raise ParseError("sshd -T", "expected one AuthorizedKeysFile setting", excerpt=text[:80])
     return tuple(lines[0].split())
-
-
-def _synchronised(text: str) -> bool:
-    value = text.strip()
-    if value not in ("yes", "no"):
-        raise ParseError("timedatectl", "expected yes or no", excerpt=text[:80])
-    return value == "yes"
 
 
 HOST_KEY = Section("host-key", (HOST_KEY_SOURCE,))

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from parsers.errors import ParseError
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source
+from pvefleet.facts.sources import Source, values_by_label
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,12 +54,7 @@ SOURCES = (Source("next-boot", _READ, 2, quick=True, inline=True),)
 
 
 def _parse(text: str) -> NextBoot:
-    by_label: dict[str, list[str]] = {"running": [], "installed": [], "pinned": [], "here": []}
-    for line in text.splitlines():
-        label, _, kernel = line.partition(" ")
-        if label not in by_label:
-            raise ParseError("next-boot", "unexpected line", excerpt=line[:80])
-        by_label[label].append(kernel)
+    by_label = values_by_label("next-boot", "unexpected line", ("running", "installed", "pinned", "here"), text)
     if len(by_label["running"]) != 1:
         raise ParseError("next-boot", "expected the version of the running kernel", excerpt=text[:80])
     return NextBoot(

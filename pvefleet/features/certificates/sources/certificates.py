@@ -10,7 +10,7 @@ from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, yes_or_no
 from pvefleet.features.certificates.sources import key_pairs
 from pvefleet.features.certificates.sources.key_pairs import KeyPair, KeyRole, KeyState
 
@@ -98,10 +98,11 @@ SOURCES = (
 
 def parse_certificates(answers: Answers) -> CertificateFacts:
     """Return the node's certificates."""
+    verify = "openssl verify"
     return CertificateFacts(
         files=answers.read("certificates", "openssl x509", _files),
         served=answers.read("certificate-served", "openssl s_client", lambda text: _certificate("", text.splitlines())),
-        signed=answers.read("certificate-signed", "openssl verify", _signed, absent=("is missing",)),
+        signed=answers.read("certificate-signed", verify, lambda text: yes_or_no(verify, text), absent=("is missing",)),
         keys=key_pairs.parse_key_pairs(answers),
     )
 
@@ -133,12 +134,6 @@ def _certificate(path: str, lines: list[str]) -> Certificate:
     listed = [name.strip() for line in lines if line.strip().startswith(_NAMES) for name in line.split(",")]
     names = tuple(name.partition(":")[2] for name in listed)
     return Certificate(path, properties["subject"], float(ends), properties["issuer"], properties["fingerprint"], names)
-
-
-def _signed(text: str) -> bool:
-    if text.strip() not in ("yes", "no"):
-        raise ParseError("openssl verify", "expected yes or no", excerpt=text[:80])
-    return text.strip() == "yes"
 
 
 CERTIFICATES = ParsedSection("certificates", SOURCES, parse_certificates)

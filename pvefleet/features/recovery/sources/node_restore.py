@@ -12,7 +12,7 @@ from pvefleet.facts.guests.held import RECORD
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Answers, Source, from_json
+from pvefleet.facts.sources import Answers, Source, from_json, values_by_label
 from pvefleet.features.guests.sources.rebuild import ORIGIN, ORIGIN_SOURCE
 
 DIRECTORY = "/var/lib/pvefleet/restore"
@@ -84,12 +84,8 @@ def _parse_state(answers: Answers) -> Seen[RestoreState]:
 
 
 def _volumes(text: str) -> VisibleVolumes:
-    found: dict[str, list[str]] = {"path": [], "storage": [], "volume": []}
-    for line in text.splitlines():
-        kind, _, name = line.partition(" ")
-        if kind not in found:
-            raise ParseError("held-volumes", "expected a path, a storage or a volume", excerpt=line[:80])
-        found[kind].append(name)
+    reason = "expected a path, a storage or a volume"
+    found = values_by_label("held-volumes", reason, ("path", "storage", "volume"), text)
     by_storage = {
         storage: frozenset(volume for volume in found["volume"] if volume.startswith(f"{storage}:"))
         for storage in found["storage"]
