@@ -11,7 +11,7 @@ from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.core.remote_files import SINGLE_READ
 from pvefleet.core.storage.types import known_types
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, matching_lines
 
 Version = tuple[int, int]
 """The major and minor number of a QEMU or machine version."""
@@ -118,13 +118,8 @@ def read_host_paths(text: str) -> Mapping[str, bool]:
 
 
 def _rows(text: str, labels: tuple[str, ...]) -> list[tuple[str, str]]:
-    rows = []
-    for line in text.splitlines():
-        label, _, name = line.partition(" ")
-        if label not in labels or not name:
-            raise ParseError("room", f"expected {' or '.join(labels)} and a name", excerpt=line[:80])
-        rows.append((label, name))
-    return rows
+    pattern, reason = re.compile(f"({'|'.join(labels)}) (.+)"), f"expected {' or '.join(labels)} and a name"
+    return [(row[1], row[2]) for row in matching_lines("room", reason, pattern, text.splitlines())]
 
 
 def parse_qemu(answers: Answers) -> Seen[Qemu]:

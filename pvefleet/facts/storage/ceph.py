@@ -6,6 +6,7 @@ forever, so each command has a timeout and all commands run in parallel.
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 
 from parsers import ceph_osd_dump, ceph_osd_ok_to_stop, ceph_osd_tree, ceph_status
@@ -16,7 +17,7 @@ from parsers.ceph_status import CephStatus
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, matching_lines
 
 NOOUT_KEY = "pvefleet/noout"
 """The config-key that records which of our runs set ``noout``. The flag itself has no owner."""
@@ -85,6 +86,7 @@ exec ceph {command}"""
 
 
 _OSDS, _MONITORS = "osd/*/whoami", "mon/*/store.db"
+_DAEMON = re.compile(r"osd (?P<osd>\d+)|mon (?P<monitor>.+)")
 _DAEMONS_SOURCE = Source("ceph-daemons", _DAEMONS, 2, quick=True)
 SOURCES = (
     _DAEMONS_SOURCE,
@@ -140,16 +142,9 @@ def _daemons(answers: Answers) -> Seen[CephDaemons]:
 
 
 def _parse_daemons(text: str) -> CephDaemons:
-    osds, monitors = [], []
-    for line in text.splitlines():
-        kind, _, name = line.partition(" ")
-        if kind == "osd" and name.isdecimal():
-            osds.append(int(name))
-        elif kind == "mon" and name:
-            monitors.append(name)
-        else:
-            raise ParseError("ceph", "expected an OSD or a monitor", excerpt=line[:80])
-    return CephDaemons(tuple(sorted(osds)), tuple(sorted(monitors)))
+    rows = list(matching_lines("ceph", "expected an OSD or a monitor", _DAEMON, text.splitlines()))
+    osds = sorted(int(row["osd"]) for row in rows if row["osd"])
+    return CephDaemons(tuple(osds), tuple(sorted(row["monitor"] for row in rows if row["monitor"])))
 
 
 def _refusal(text: str) -> str:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
-from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, matching_lines
 
 ONLINE, DEGRADED = "ONLINE", "DEGRADED"
+_STATE = re.compile(r"(?P<state>[A-Z]+) (?P<pool>.+)")
 
 
 def for_each_pool(command: str) -> str:
@@ -36,10 +37,5 @@ def imported_pools(answers: Answers) -> Seen[Mapping[str, str]]:
 
 
 def _states(text: str) -> Mapping[str, str]:
-    states = {}
-    for line in text.splitlines():
-        state, _, pool = line.partition(" ")
-        if not (state.isalpha() and state.isupper() and pool):
-            raise ParseError("kstat", "expected the state and name of a pool", excerpt=line[:80])
-        states[pool] = state
-    return states
+    rows = matching_lines("kstat", "expected the state and name of a pool", _STATE, text.splitlines())
+    return {row["pool"]: row["state"] for row in rows}

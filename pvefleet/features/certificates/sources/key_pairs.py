@@ -5,10 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from parsers.errors import ParseError
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.sources import Answers, Source, expecting
 
 CA_KEY = "/etc/pve/priv/pve-root-ca.key"
 
@@ -54,8 +53,6 @@ def parse_key_pairs(answers: Answers) -> Seen[tuple[KeyPair, ...]] | None:
 
 
 def _key_pair(line: str) -> KeyPair:
-    try:
+    with expecting(SOURCE.name, "expected the state of a key pair", line):
         role, state, public, private = line.split(" ", 3)
         return KeyPair(KeyRole(role), KeyState(state), public, private)
-    except ValueError:
-        raise ParseError("key-pairs", "expected the state of a key pair", excerpt=line[:80]) from None

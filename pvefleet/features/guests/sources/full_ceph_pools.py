@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 
-from parsers.errors import ParseError
 from pvefleet.facts.single_source import section_of
+from pvefleet.facts.sources import expecting
 from pvefleet.facts.storage import ceph
 
 _SOURCE = next(source for source in ceph.SOURCES if source.name == "ceph-osds")
@@ -16,11 +16,9 @@ def _read(text: str) -> frozenset[str]:
     """Return the pools with the flag ``full``. Ceph sets it for a full OSD under the pool, and for a reached quota."""
     if not text:  # The node has no monitor.
         return frozenset()
-    try:
+    with expecting(_COMMAND, "expected the OSD map", text):
         pools = json.loads(text).get("pools", ())
         return frozenset(pool["pool_name"] for pool in pools if "full" in pool.get("flags_names", "").split(","))
-    except (ValueError, LookupError, TypeError, AttributeError):
-        raise ParseError(_COMMAND, "expected the OSD map", excerpt=text[:80]) from None
 
 
 FULL_CEPH_POOLS = section_of(_SOURCE, _COMMAND, _read, name="ceph-full-pools", notes_only=True)
