@@ -361,10 +361,7 @@ class Answers:
             kind = ProblemKind.ABSENT if is_absent else ProblemKind.FAILED
             message = stderr.splitlines()[0] if stderr else f"{source} exited with status {answer.exit}"
             return Seen(source, problem=Problem(kind, message, is_program_missing=answer.exit == _NOT_FOUND))
-        try:
-            return Seen(source, parser(answer.stdout.decode("utf-8", "replace")))
-        except ParseError as error:
-            return Seen(source, problem=Problem(ProblemKind.NOT_UNDERSTOOD, str(error)))
+        return observe(source, lambda: parser(answer.stdout.decode("utf-8", "replace")))
 
     def read_if_requested(self, name: str, source: str, parser: Callable[[str], T]) -> Seen[T] | None:
         """Parse the answer called *name* like :meth:`read`, or return None if there is no such answer."""
@@ -373,6 +370,14 @@ class Answers:
     def read_archive(self, name: str, source: str, parser: Callable[[bytes], T]) -> Seen[T]:
         """Parse the answer called *name*, which contains a tar archive, with *parser*."""
         return self.read(name, source, lambda _: parser(self.by_name[name].stdout), exits=(0, _TAR_CHANGED))
+
+
+def observe(source: str, parse: Callable[[], T]) -> Seen[T]:
+    """Return the result of *parse* as the observation of *source*. A ParseError becomes its problem."""
+    try:
+        return Seen(source, parse())
+    except ParseError as error:
+        return Seen(source, problem=Problem(ProblemKind.NOT_UNDERSTOOD, str(error)))
 
 
 class BrokenOff(ValueError):

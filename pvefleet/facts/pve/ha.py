@@ -26,9 +26,9 @@ from parsers.manager_status import ManagerStatus
 from pvefleet.core import perl_text
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.facts.host.services import STATES_SOURCE, UnitStatus, parse_unit_states
-from pvefleet.facts.observation import Problem, ProblemKind, Seen
+from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection, PollAnswers, Section
-from pvefleet.facts.sources import CAN_LIST, PRINT_CLOCK, Answers, Source
+from pvefleet.facts.sources import CAN_LIST, PRINT_CLOCK, Answers, Source, observe
 
 
 @dataclass(frozen=True, slots=True)
@@ -303,11 +303,7 @@ def _parsed(parser: Callable[[str], T], text: str) -> T:
 
 def _seen(stored: Mapping[str, _Stored], name: str, parser: Callable[[str], T]) -> Seen[T]:
     """Return the parsed file. A missing file is parsed as an empty one."""
-    source = f"{_ROOT}/{name}"
-    try:
-        return Seen(source, _parsed(parser, stored.get(name, _NO_FILE).text))
-    except ParseError as error:
-        return Seen(source, problem=Problem(ProblemKind.NOT_UNDERSTOOD, str(error)))
+    return observe(f"{_ROOT}/{name}", lambda: _parsed(parser, stored.get(name, _NO_FILE).text))
 
 
 def _options(lines: list[str]) -> HaOptions:

@@ -16,7 +16,7 @@ from parsers.errors import ParseError
 from parsers.guest_conf import GuestConf
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
-from pvefleet.facts.sources import Answers, Source, scaled_timeout
+from pvefleet.facts.sources import Answers, Source, observe, scaled_timeout
 
 
 class DiskContent(StrEnum):
@@ -179,10 +179,7 @@ def _observation(guest_type: str, word: str, text: str) -> Seen[ArchiveConfig]:
         return Seen(_COMMAND, problem=Problem(ProblemKind.TIMED_OUT, f"{_COMMAND} timed out"))
     if word == "error":
         return Seen(_COMMAND, problem=Problem(ProblemKind.FAILED, text.strip().removeprefix("ERROR: ")))
-    try:
-        return Seen(_COMMAND, parse_archive_config(guest_type, text))
-    except ParseError as error:
-        return Seen(_COMMAND, problem=Problem(ProblemKind.NOT_UNDERSTOOD, str(error)))
+    return observe(_COMMAND, lambda: parse_archive_config(guest_type, text))
 
 
 def parse_archive_config(guest_type: str, text: str) -> ArchiveConfig:
