@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import tomllib
+from codecs import BOM_UTF8
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,9 +18,6 @@ from pvefleet.transport.inventory import build_inventory, load_inventory
 from pvefleet.transport.toml_file import read_toml, toml_text
 from pvefleet.transport.toml_lines import key_text
 from pvefleet.transport.toml_records import SchemaError
-
-_BOM = b"\xef\xbb\xbf"
-"""The byte order mark, which editors on Windows write at the start of a file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +87,7 @@ class HostsFile:
     def _encoded(self, text: str) -> bytes:
         data = self.data or b""
         line_ending = re.search(rb"\r\n?|\n", data)
-        bom = _BOM if data.startswith(_BOM) else b""
+        bom = BOM_UTF8 if data.startswith(BOM_UTF8) else b""  # Editors on Windows write it.
         return bom + text.encode().replace(b"\n", line_ending[0] if line_ending else b"\n")
 
 

@@ -7,7 +7,6 @@ only the jobs of its own node.
 from __future__ import annotations
 
 import base64
-import binascii
 import hashlib
 import io
 import re
@@ -292,7 +291,7 @@ def _zone(text: str) -> NodeZone:
     try:
         content = io.BytesIO(base64.b64decode(rules.strip(), validate=True))
         return NodeZone(name, ZoneInfo.from_file(content, key=name or None))
-    except (binascii.Error, ValueError, EOFError) as error:
+    except (ValueError, EOFError) as error:
         raise ParseError("localtime", f"invalid time zone data: {error}", excerpt=name) from None
 
 
