@@ -99,7 +99,7 @@ def _declared_replicas(
         unknown = [node for node in entry.nodes if view.nodes is not None and node not in view.nodes]
         if unknown:
             raise UsageError(
-                f"{unknown[0]} is not a cluster node", hint=unknown_node_hint(unknown[0], view.nodes or ())
+                f"{unknown[0]} is not a cluster node", hint=unknown_node_hint(unknown[0], sorted(view.nodes or ()))
             )
         selection = lookup.select(parse(entry.guests))
         if selection.uncertain:
