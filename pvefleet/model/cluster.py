@@ -11,6 +11,7 @@ from datetime import UTC, datetime, tzinfo
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from pvefleet.core.fingerprint import is_in_another_cluster, read_fingerprint
+from pvefleet.core.grouping import grouped
 from pvefleet.facts.agent.black_box import LastSeen
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster import RawFacts, assemble
@@ -261,11 +262,8 @@ class Cluster(ClusterFacts):
     @cached_answer
     def nodes_with_process(self) -> Mapping[int, Sequence[str]]:
         """The nodes on which each guest is known to have a process, by VMID."""
-        nodes: dict[int, list[str]] = {}
-        for name, processes in self.answers(lambda node: node.guest_processes).items():
-            for vmid in processes.with_process:
-                nodes.setdefault(vmid, []).append(name)
-        return nodes
+        processes = self.answers(lambda node: node.guest_processes)
+        return grouped((vmid, name) for name, found in processes.items() for vmid in found.with_process)
 
     @cached_answer
     def last_migrations(self) -> Mapping[str, Task]:

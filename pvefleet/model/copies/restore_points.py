@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
+from pvefleet.core.grouping import grouped
 from pvefleet.facts.backup.backups import (
     RESTORE_POINTS,
     UNKNOWN_FINGERPRINT,
@@ -104,9 +105,8 @@ def _points_by_vmid(listings: list[tuple[str, StorageListing]]) -> dict[int, tup
         replace(backup, nodes=tuple(readers), storage_type=listing.type, key_state=_key_state(backup, listing))
         for backup, listing, readers in found.values()
     ]
-    by_vmid: dict[int, list[RestorePoint]] = {}
-    for point in sorted(points, key=lambda point: (point.vmid, -point.taken, -point.size, point.volid)):
-        by_vmid.setdefault(point.vmid, []).append(point)
+    points.sort(key=lambda point: (point.vmid, -point.taken, -point.size, point.volid))
+    by_vmid = grouped((point.vmid, point) for point in points)
     return {vmid: tuple(of_guest) for vmid, of_guest in by_vmid.items()}
 
 

@@ -277,10 +277,7 @@ class _Resolver:
 
     def _running(self) -> Iterator[tuple[int, tuple[str, ...]]]:
         """Yield each running guest with its nodes. Skip guests with a task, as a migrating guest runs on two nodes."""
-        running: dict[int, list[str]] = {}
-        for name, found in self._processes.items():
-            for vmid in found.with_process:
-                running.setdefault(vmid, []).append(name)
+        running = grouped((vmid, name) for name, found in self._processes.items() for vmid in found.with_process)
         return ((vmid, tuple(names)) for vmid, names in sorted(running.items()) if vmid not in self._tasks.vmids)
 
     def _runs_without_config(self, vmid: int, names: tuple[str, ...]) -> bool:

@@ -78,10 +78,8 @@ def find_rule_conflicts(
     for rule in enabled:
         if rule.kind is RuleKind.RESOURCE_AFFINITY:
             conflicts += _conflicts_with_node_rules(rule, index, nodes)
-    reasons_by_rule: dict[RuleKey, dict[str, None]] = defaultdict(dict)
-    for rule, reason in conflicts:
-        reasons_by_rule[rule.key][reason] = None
-    return {key: tuple(rule_reasons) for key, rule_reasons in reasons_by_rule.items()}
+    reasons_by_rule = grouped((rule.key, reason) for rule, reason in conflicts)
+    return {key: tuple(dict.fromkeys(reasons)) for key, reasons in reasons_by_rule.items()}
 
 
 @dataclass(frozen=True, slots=True)

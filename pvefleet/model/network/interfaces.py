@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from parsers.ip_addr import Interface
+from pvefleet.core.grouping import grouped
 from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.host.network import CONFIG_FILE, NetworkConfig, NetworkFacts, by_any_name
@@ -57,10 +58,8 @@ class NodeNetwork:
         self.config = (facts.files.value.current if facts.files.or_none else None) or _NO_CONFIG
         self._resolved = {lookup.name: lookup.addresses for lookup in facts.names.or_else(())}
         self._by_name = by_any_name(interfaces)
-        self._ports: dict[str, list[str]] = {}
-        for interface in interfaces:
-            if interface.master and not _GUEST_PORT.fullmatch(interface.name):
-                self._ports.setdefault(interface.master, []).append(interface.name)
+        host_ports = (port for port in interfaces if not _GUEST_PORT.fullmatch(port.name))
+        self._ports = grouped((port.master, port.name) for port in host_ports if port.master)
 
     def resolve(self, name: str) -> tuple[str, ...]:
         """Return the addresses that an address or a node's name stands for, except loopback; none if unknown."""

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterator
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.health import RELEASE_OUT_OF_SUPPORT, RELEASE_UNTESTED
 from pvefleet.core.formatting import listed
+from pvefleet.core.grouping import grouped
 from pvefleet.core.versions import version_numbers
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 
@@ -60,10 +60,7 @@ def dotted(version: tuple[int, ...]) -> str:
 
 def release_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a note for each release that is out of support, or newer than the tested ones."""
-    nodes: dict[tuple[int, ...], list[str]] = defaultdict(list)
-    for node in facts.responding_nodes:
-        if release := pve_release(node)[:2]:
-            nodes[release].append(node.name)
+    nodes = grouped((release, node.name) for node in facts.responding_nodes if (release := pve_release(node)[:2]))
     for release, names in sorted(nodes.items()):
         name = f"Proxmox VE {dotted(release)} on {listed(names)}"
         if release < OLDEST_SUPPORTED:

@@ -125,13 +125,9 @@ def read_pool(member: NodeFacts, seen: ZfsFacts) -> Pool | None:
     if not seen.datasets.is_read or not seen.snapshots.is_read:
         return None
     snapshots = grouped((snapshot.dataset, snapshot) for snapshot in seen.snapshots.value)
-    guest_disks: dict[int, list[str]] = {}
-    set_aside: dict[int, list[str]] = {}
-    for dataset in seen.datasets.value:
-        if match := _GUEST_DISK.search(dataset.name):
-            guest_disks.setdefault(int(match[1]), []).append(dataset.name)
-        elif match := _SET_ASIDE.search(dataset.name):
-            set_aside.setdefault(int(match[1]), []).append(dataset.name)
+    names = [dataset.name for dataset in seen.datasets.value]
+    guest_disks = grouped((int(match[1]), name) for name in names if (match := _GUEST_DISK.search(name)))
+    set_aside = grouped((int(match[1]), name) for name in names if (match := _SET_ASIDE.search(name)))
     return Pool(
         {dataset.name: dataset for dataset in seen.datasets.value},
         {name: tuple(found) for name, found in snapshots.items()},
