@@ -238,8 +238,7 @@ def is_ha_disarmed(facts: ClusterFacts, *, offline: Collection[str] = ()) -> Ver
 
     The nodes in *offline* are skipped for as long as they are offline.
     """
-    view = build_ha_model(facts)
-    disarm = view.manager.disarm if view.manager else None
+    disarm = build_ha_model(facts).known_disarm
     if disarm is None or disarm.state != "disarmed":
         return unmet(f"HA is {disarm.state}" if disarm else "HA is not disarmed")
     skipped = set(offline).intersection(offline_and_unreachable(facts)) if offline else ()

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Mapping
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.observation import Seen
 from pvefleet.facts.pve.mentions import MENTIONS, Mention
 from pvefleet.model.ha.state import HaModel
 
@@ -18,13 +19,10 @@ def find_node_references(facts: ClusterFacts, pve_name: str, read_from: Collecti
 
     The lines come from the first node in *read_from* that was read. Requires the MENTIONS section.
     """
-    copies = [
-        node[MENTIONS].references.value
-        for node in facts.responding_nodes
-        if node.name in read_from and node[MENTIONS].references.or_none
-    ]
+    copies = (node[MENTIONS].references for node in facts.responding_nodes if node.name in read_from)
+    mentions = Seen.first_read("the references to nodes", copies).or_none
     own = f"nodes/{pve_name}/"
-    lines = copies[0].lines if copies else ()
+    lines = mentions.lines if mentions else ()
     return tuple(line for line in lines if line.names_node(pve_name) and not line.file.startswith(own))
 
 

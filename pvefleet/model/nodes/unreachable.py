@@ -249,7 +249,7 @@ def vmids_recovered_by_ha(facts: ClusterFacts) -> set[int] | None:
             stuck.add(sid)
     if not ha.resources.is_read:
         return None
-    if ha.manager and ha.manager.disarm and ha.manager.disarm.state == "disarmed":
+    if ha.known_disarm and ha.known_disarm.state == "disarmed":
         return set()
     managed = [resource for resource in ha.resources.value.values() if resource.state not in ("ignored", "disabled")]
     return {resource.vmid for resource in managed if resource.sid not in stuck}

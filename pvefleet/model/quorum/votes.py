@@ -205,10 +205,8 @@ def corosync_restart_order(facts: ClusterFacts, nodes: Sequence[str] = ()) -> tu
     finally the node on which pvefleet runs. The order within each class is unchanged. *nodes* defaults to the whole
     nodelist.
     """
-    members = membership(facts)
-    names = tuple(nodes) or tuple(peer.name for peer in members.peers)
+    names = tuple(nodes) or tuple(peer.name for peer in membership(facts).peers)
     view = build_ha_model(facts)
-    master = view.manager.master_node if view.manager else None
     released = {lrm.name for lrm in view.lrms if lrm.watchdog is not None and not lrm.watchdog.armed}
-    risk = {name: (name == facts.here, name == master, name not in released) for name in names}
+    risk = {name: (name == facts.here, name == view.master, name not in released) for name in names}
     return tuple(sorted(risk, key=risk.__getitem__))
