@@ -18,7 +18,7 @@ from pvefleet.model.quorum.state import split_brain_findings
 
 def find_split_brain(cluster: Cluster) -> Finding | None:
     """Return the finding for a split brain, or None if the facts show none."""
-    return next(split_brain_findings(cluster, cluster.membership), None)
+    return next(split_brain_findings(cluster), None)
 
 
 def refusal(finding: Finding, *, lease_of: str = "") -> Refused:

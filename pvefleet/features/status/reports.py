@@ -290,7 +290,7 @@ def _state(cluster: Cluster, node: ClusterNode, members: Membership) -> NodeStat
     if not node.responded:
         if members.seen_by(node.name):
             return NodeState.UNREACHED
-        has_witness = members.partitions and not isolated_observers(cluster, members)
+        has_witness = members.partitions and not isolated_observers(cluster)
         return NodeState.OFFLINE if has_witness else NodeState.NOT_SEEN
     if node.quorum.kind is ProblemKind.NOT_READ or is_unread_due_to_load(node, node.quorum):
         return NodeState.NOT_SEEN

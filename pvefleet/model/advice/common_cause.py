@@ -77,7 +77,7 @@ def _causes(facts: ClusterFacts) -> Sequence[Finding]:
     if not absent:
         return ()
     unknown = CLUSTER_PARTITIONED.finding(absent[0].name, "", fix=_ASK_STATUS)
-    if split_brain := next(split_brain_findings(facts, members), None):
+    if split_brain := next(split_brain_findings(facts), None):
         return [replace(split_brain, evidence=())]
     if not any(ISOLATION in node.sections for node in facts.nodes):
         return [unknown]

@@ -64,9 +64,9 @@ def guest_copies(cluster: Cluster, vmid: int, backups: Iterable[RestorePoint] = 
     return attached, *sorted(found, key=lambda copy: copy.rank)
 
 
-def spare_copies(cluster: Cluster, vmid: int, backups: Iterable[RestorePoint] = ()) -> list[Copy]:
+def spare_copies(cluster: Cluster, vmid: int) -> list[Copy]:
     """Return the :func:`guest_copies` without the attached disks."""
-    return [copy for copy in guest_copies(cluster, vmid, backups) if copy.kind is not CopyKind.ATTACHED]
+    return [copy for copy in guest_copies(cluster, vmid) if copy.kind is not CopyKind.ATTACHED]
 
 
 def backup_copy(point: RestorePoint) -> Copy:

@@ -11,7 +11,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.isolation import is_alone, network_of
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cached_per_facts import cached_per_facts
-from pvefleet.model.membership import Membership
+from pvefleet.model.membership import membership
 
 if TYPE_CHECKING:
     from pvefleet.model.network.isolation_causes import Isolation
@@ -43,16 +43,15 @@ def isolation_findings(facts: ClusterFacts) -> Iterator[Finding]:
     return (isolation.finding for isolation in isolated_nodes(facts).values())
 
 
-def isolated_observers(facts: ClusterFacts, members: Membership) -> tuple[str, ...]:
+def isolated_observers(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the cut-off nodes, if no other node has reported a membership. Nothing is then known about the rest."""
     isolated = isolated_nodes(facts)
-    viewers = (name for part in members.partitions for name in part.viewers)
+    viewers = (name for part in membership(facts).partitions for name in part.viewers)
     return tuple(isolated) if all(name in isolated for name in viewers) else ()
 
 
-def with_reconnection_as_fix(facts: ClusterFacts, members: Membership, finding: Finding) -> Finding:
+def with_reconnection_as_fix(facts: ClusterFacts, finding: Finding) -> Finding:
     """Return *finding* with the fix for the isolation, if only cut-off nodes have observed it."""
-    for name in isolated_observers(facts, members):
-        cause = isolated_nodes(facts)[name].finding
-        return finding.with_advice(cause.advice)
+    for name in isolated_observers(facts):
+        return finding.with_advice(isolated_nodes(facts)[name].finding.advice)
     return finding

@@ -79,7 +79,7 @@ def link_findings(membership: Membership, rows: tuple[LinkRow, ...]) -> Iterator
         if row.state is LinkState.DOWN:
             down[row.link][pair].append(row)
     for number in sorted(down):
-        yield from _findings_for_link(number, dict(down[number]), pairs[number])
+        yield from _findings_for_link(number, down[number], pairs[number])
 
 
 def _findings_for_link(number: int, down: _DownLinks, pairs: set[frozenset[str]]) -> Iterator[Finding]:

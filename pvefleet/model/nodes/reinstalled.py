@@ -17,7 +17,7 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.model.authority import nodes_by_authority
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.guests.ownership import reported_on
-from pvefleet.model.membership import Membership
+from pvefleet.model.membership import membership
 from pvefleet.model.nodes.outside_hosts import STANDING_DESCRIPTIONS, hosts_outside_cluster
 from pvefleet.model.nodes.separated import separated_nodes, separation_finding
 from pvefleet.model.nodes.standing import Standing
@@ -56,11 +56,12 @@ def no_cluster_finding(facts: ClusterFacts, node: NodeFacts) -> Finding:
     return NODE_REINSTALLED.finding(node.name, message, evidence, affected=vmids)
 
 
-def with_rejoin_as_fix(facts: ClusterFacts, members: Membership, finding: Finding) -> Finding:
+def with_rejoin_as_fix(facts: ClusterFacts, finding: Finding) -> Finding:
     """Return a finding about lost quorum with the fix of a reinstalled or separated node, if no other is missing.
 
     That fix restores quorum by itself.
     """
+    members = membership(facts)
     present = members.main.members if members.main else frozenset()
     missing = [peer.name for peer in members.peers if peer.nodeid not in present]
     if len(missing) != 1 or missing[0] not in {*reinstalled_nodes(facts), *separated_nodes(facts)}:

@@ -139,9 +139,9 @@ def _unreachable_finding(facts: ClusterFacts, node: NodeFacts, error: NodeError,
     if membership.partitions and did_host_respond(error):
         message = f"{node.name} responds on the network, but SSH fails and no other node sees it as a corosync member"
         return NOT_MEMBER_BUT_RESPONDS.finding(node.name, message, evidence)
-    if isolated_observers(facts, membership):
+    if isolated_observers(facts):
         message = f"the state of {node.name} is unknown: no reachable node is connected to the cluster"
-        return with_reconnection_as_fix(facts, membership, NODE_STATE_UNKNOWN.finding(node.name, message, evidence))
+        return with_reconnection_as_fix(facts, NODE_STATE_UNKNOWN.finding(node.name, message, evidence))
     if membership.partitions:
         message = f"{node.name} appears to be down: unreachable over SSH and offline in corosync"
         fix = _node_down_fix(with_advice_facts(facts), membership, node, set(guests))

@@ -106,13 +106,13 @@ def quorum_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
     """Yield findings for lost quorum, a split cluster, differing ring IDs, and manually set expected votes."""
     subject = facts.cluster or facts.here or "cluster"
     parts = membership.partitions
-    yield from split_brain_findings(facts, membership)
+    yield from split_brain_findings(facts)
     if parts and not any(part.quorate for part in parts):
         evidence = [_describe_partition(part, membership) for part in parts]
         # Corosync rejects a value for expected votes that is below the votes present.
         votes_present = max(1, facts.node(parts[0].viewers[0]).quorum.value.total_votes)
         lost = QUORUM_LOST.finding(subject, "no reachable node is quorate", evidence, votes=votes_present)
-        yield with_rejoin_as_fix(facts, membership, with_reconnection_as_fix(facts, membership, lost))
+        yield with_rejoin_as_fix(facts, with_reconnection_as_fix(facts, lost))
     booting = _alone_since_boot(facts, parts)
     if any(part.quorate for part in parts):
         yield from map(just_booted_finding, booting)
@@ -124,14 +124,15 @@ def quorum_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
     yield from _expected_votes_findings(facts, membership, subject)
 
 
-def split_brain_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
+def split_brain_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding if partitions of one cluster are quorate without having a member in common."""
-    quorate = [part for part in membership.partitions if part.quorate]
+    members = membership(facts)
+    quorate = [part for part in members.partitions if part.quorate]
     if len(quorate) > 1:
         foreign = {finding.subject for finding in foreign_node_findings(facts)}
         quorate = [part for part in quorate if foreign.isdisjoint(part.viewers)]
     if others := [part for part in quorate[1:] if part.members.isdisjoint(quorate[0].members)]:
-        evidence = [_describe_partition(part, membership) for part in (quorate[0], *others)]
+        evidence = [_describe_partition(part, members) for part in (quorate[0], *others)]
         message = f"split brain: {len(others) + 1} partitions are quorate"
         yield SPLIT_BRAIN.finding(facts.cluster or "cluster", message, evidence, node=others[0].viewers[0])
 
