@@ -247,11 +247,14 @@ class Cluster(ClusterFacts):
 
     def reported_owner(self, vmid: int) -> str:
         """Return a guest's owner for a report; empty if the guest does not exist, or if no list was read."""
-        return ownership.reported_owner(self, vmid)
+        return ownership.owner_in(ownership.reported_guests(self).or_else({}), vmid)
 
     def confirmed_owner(self, vmid: int) -> Seen[str]:
         """Return a guest's owner for a change, on which the quorate nodes must agree; empty if it does not exist."""
-        return ownership.confirmed_owner(self, vmid)
+        # The lists may differ in other guests.
+        lists = [ownership.guest_list_of(self, node.name) for node in self.confirming_nodes]
+        owners = {ownership.owner_in(seen.value, vmid) if seen.is_read else None for seen in lists}
+        return Seen.derived(f"the owner of guest {vmid}", owners.pop() if len(owners) == 1 else None)
 
     @cached_answer
     def running_vmids(self) -> frozenset[int]:

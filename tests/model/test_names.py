@@ -4,7 +4,6 @@ import re
 from dataclasses import replace
 from pathlib import Path
 
-from pvefleet.model.guests.ownership import reported_owner
 from pvefleet.model.names import node_names
 from tests.support.in_memory.world import World
 
@@ -18,7 +17,7 @@ def test_an_owner_has_its_name_in_hosts_toml_unless_that_file_lacks_the_node():
     polled = world.facts()
     facts = replace(polled, nodes=(polled.nodes[0], replace(polled.nodes[1], name="left")))
 
-    assert [reported_owner(facts, vmid) for vmid in (100, 101)] == ["left", "pve03"]
+    assert [facts.reported_owner(vmid) for vmid in (100, 101)] == ["left", "pve03"]
     assert [node_names(facts).in_cluster(name) for name in ("left", "pve03")] == ["pve02", "pve03"]
     assert [node_names(facts).is_listed(name) for name in ("pve02", "pve03")] == [True, False]
 

@@ -57,11 +57,6 @@ def reported_guests(facts: ClusterFacts, *, needs_quorum: bool = False) -> Seen[
     return Seen.derived("the guest list", None)
 
 
-def reported_owner(facts: ClusterFacts, vmid: int) -> str:
-    """Return the reported owner of a guest. This is empty if the guest does not exist, or if no list was read."""
-    return _owner_in(reported_guests(facts).or_else({}), vmid)
-
-
 def reported_on(facts: ClusterFacts, node: str) -> dict[int, str]:
     """Return the type of each guest that is reported on *node*, by VMID. This is empty if no list was read."""
     return guests_on(reported_guests(facts).or_else({}), node)
@@ -110,14 +105,8 @@ def owners_for_change_on(facts: ClusterFacts, node: str) -> Seen[Mapping[int, st
     return confirmed_owners(facts) if is_confirming else unanimous_owners(facts)
 
 
-def confirmed_owner(facts: ClusterFacts, vmid: int) -> Seen[str]:
-    """Return the owner of one guest, or an empty string if it does not exist. The lists may differ in other guests."""
-    lists = [guest_list_of(facts, node.name) for node in confirming_nodes(facts)]
-    owners = {_owner_in(seen.value, vmid) if seen.is_read else None for seen in lists}
-    return Seen.derived(f"the owner of guest {vmid}", owners.pop() if len(owners) == 1 else None)
-
-
-def _owner_in(guests: GuestList, vmid: int) -> str:
+def owner_in(guests: GuestList, vmid: int) -> str:
+    """Return the owner of one guest, or an empty string if the list lacks the guest."""
     return guests[vmid].owner if vmid in guests else ""
 
 

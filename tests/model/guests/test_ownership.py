@@ -5,11 +5,9 @@ import json
 import pytest
 
 from pvefleet.model.guests.ownership import (
-    confirmed_owner,
     confirmed_owners,
     guest_list_of,
     reported_guests,
-    reported_owner,
     unanimous_owners,
 )
 from pvefleet.model.membership import membership
@@ -56,7 +54,7 @@ def test_a_list_without_quorum_is_reported_but_confirms_nothing(world):
         world.kill(node)
     facts = world.facts()
 
-    assert reported_owner(facts, 100) == "pve05"
+    assert facts.reported_owner(100) == "pve05"
     assert not reported_guests(facts, needs_quorum=True).is_read
     assert not confirmed_owners(facts).is_read
 
@@ -66,7 +64,7 @@ def test_a_dispute_about_one_guest_leaves_the_owner_of_another_guest_confirmed(w
     facts = world.facts()
 
     assert not confirmed_owners(facts).is_read
-    assert [confirmed_owner(facts, vmid).or_none for vmid in (100, 101, 102)] == [None, "pve02", ""]
+    assert [facts.confirmed_owner(vmid).or_none for vmid in (100, 101, 102)] == [None, "pve02", ""]
 
 
 def test_a_majority_confirms_the_owners_without_a_node_whose_pmxcfs_hangs(world):
