@@ -13,11 +13,10 @@ from pvefleet.core.findings.kind import Kind
 from pvefleet.core.findings.snapshots import FREE_SPACE_UNKNOWN, STORAGE_NEARLY_FULL
 from pvefleet.core.storage.operations import snapshot_allocates_full_size
 from pvefleet.core.storage.types import is_shared
-from pvefleet.features.guests.replicas.state import bytes_of
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
-from pvefleet.model.replicas.volumes import first_volume, is_volume, split_properties
+from pvefleet.model.replicas.volumes import bytes_of, first_volume, is_volume, split_properties
 
 RamStates = Mapping[int, tuple[str, int]]
 """For each VMID, the storage on which the VM's RAM is saved and the size in bytes."""

@@ -6,6 +6,10 @@ carries out a command only if the resource is in state ``started`` or ``stopped`
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
+from pvefleet.core.finding import Finding
+from pvefleet.core.findings.drain import HA_NOT_PROCESSING_COMMANDS
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.model.cluster import Cluster
@@ -74,3 +78,10 @@ def is_resource_on_node(cluster: Cluster, *, sid: str, node: str) -> Verdict:
         return unmet("the CRM is still processing its command queue")
     reason = f"HA did not move {sid}; see the migration task log on {service.node}"
     return Verdict(False, reason, final=True, needs_second_poll=True)
+
+
+def idle_crm_findings(cluster: Cluster) -> Iterator[Finding]:
+    """Yield a finding if the CRM would not process a command."""
+    verdict = crm_accepts_commands(cluster)
+    if not verdict.met:
+        yield HA_NOT_PROCESSING_COMMANDS.finding(cluster.name or "cluster", verdict.why)

@@ -11,7 +11,6 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.drain import (
     AFFINITY_BLOCKS_MIGRATION,
-    HA_NOT_PROCESSING_COMMANDS,
     HA_WOULD_MIGRATE_BACK,
     OTHER_RESOURCES_MIGRATE_TOO,
 )
@@ -94,9 +93,7 @@ class MoveRequest:
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         """Yield findings for guests that move too or block the move, and if HA would drop or revert the move."""
-        verdict = crm_commands.crm_accepts_commands(cluster)
-        if not verdict.met:
-            yield HA_NOT_PROCESSING_COMMANDS.finding(cluster.name or "cluster", verdict.why)
+        yield from crm_commands.idle_crm_findings(cluster)
         sid, *along = self.moving_sids(cluster)
         if along:
             message = f"HA also moves {', '.join(along)}, which a resource affinity rule keeps together with {sid}"

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from pvefleet.core.advice import Fix, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.findings.drain import GUESTS_CANNOT_MIGRATE, HA_NOT_PROCESSING_COMMANDS
+from pvefleet.core.findings.drain import GUESTS_CANNOT_MIGRATE
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.reports.runs import GuestMove
@@ -22,7 +22,7 @@ from pvefleet.features.guests.steps.gates import format_vmids, has_quorum
 from pvefleet.features.guests.steps.pending_imports import stale_import_findings
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import resource_steps
-from pvefleet.features.ha.crm_commands import crm_accepts_commands
+from pvefleet.features.ha.crm_commands import idle_crm_findings
 from pvefleet.features.ha.suspended_rules import SuspendedRule
 from pvefleet.features.maintenance import provider_checks
 from pvefleet.features.maintenance.checks import crm_stays_idle
@@ -226,9 +226,7 @@ def findings_in_turn(
         idle: nodes that are expected to be skipped, so that their guests may be unable to leave.
         powers_off: each node is rebooted or powered off once it is empty.
     """
-    orders = crm_accepts_commands(cluster)
-    if not orders.met:
-        yield HA_NOT_PROCESSING_COMMANDS.finding(cluster.name or "cluster", orders.why)
+    yield from idle_crm_findings(cluster)
     pairs: set[tuple[str, str]] = set()
     for node, verdicts in verdicts_in_turn(cluster, nodes, options):
         moves = (*verdicts.migrations, *verdicts.by_ha)

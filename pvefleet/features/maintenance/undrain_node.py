@@ -12,7 +12,6 @@ from functools import partial
 from pvefleet.core.advice import NextStep, remark, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.findings.drain import HA_NOT_PROCESSING_COMMANDS
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
@@ -28,7 +27,7 @@ from pvefleet.features.guests.steps.copy_estimate import estimate_promised
 from pvefleet.features.guests.steps.downtime import impact_line, migration_impact
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import resource_steps
-from pvefleet.features.ha.crm_commands import crm_accepts_commands
+from pvefleet.features.ha.crm_commands import idle_crm_findings
 from pvefleet.features.ha.estimate import estimate_placement
 from pvefleet.features.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.features.ha.suspended_rules import SuspendedRule, marked_rules
@@ -117,9 +116,7 @@ class Undrain(Procedure[UndrainPlan]):
         return f"return {self.node} to service and bring back its guests"
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
-        orders = crm_accepts_commands(cluster)
-        if not orders.met:
-            yield HA_NOT_PROCESSING_COMMANDS.finding(cluster.name or "cluster", orders.why)
+        yield from idle_crm_findings(cluster)
         outlook = self._outlook(cluster)
         sources = {guest.source for guest in outlook.plan.migrations} | {guest.node for guest in outlook.by_ha}
         yield from transfer_findings(cluster, ((source, self.node) for source in sources))

@@ -13,7 +13,6 @@ from functools import partial
 from pvefleet.core.advice import NextStep, pvefleet_step, run_next, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.findings.drain import HA_NOT_PROCESSING_COMMANDS
 from pvefleet.core.findings.ha import NO_CRM_MASTER
 from pvefleet.core.findings.node import UNREACHABLE_BUT_MEMBER
 from pvefleet.core.findings.quorum import QUORUM_LOST
@@ -37,7 +36,7 @@ from pvefleet.features.corosync import restart_corosync
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import disarm_steps
-from pvefleet.features.ha.crm_commands import crm_accepts_commands
+from pvefleet.features.ha.crm_commands import crm_accepts_commands, idle_crm_findings
 from pvefleet.features.maintenance import boot_gate, update_need, update_packages
 from pvefleet.model import cluster_health
 from pvefleet.model.advice.votes import missing_votes_fix
@@ -106,8 +105,7 @@ class Update(Procedure[UpdatePremise]):
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         yield from update_packages.findings(cluster, self.nodes)
-        if not (crm := crm_accepts_commands(cluster)).met:
-            yield HA_NOT_PROCESSING_COMMANDS.finding(cluster.name or "cluster", crm.why)
+        yield from idle_crm_findings(cluster)
         for node in self._armed_restarts(cluster):
             message = f"the upgrade restarts corosync, and {cluster_health.describe_watchdog(cluster, node)}"
             yield RESTART_WATCHDOG_ARMED.finding(node, message, fix=(self._drain_fix,))

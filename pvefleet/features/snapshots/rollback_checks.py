@@ -33,7 +33,6 @@ from pvefleet.features.guests.replicas.snapshot_disks import (
     pools_by_node,
     zfs_datasets,
 )
-from pvefleet.features.guests.replicas.state import bytes_of
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.guests.storages import volumes_of
@@ -45,7 +44,7 @@ from pvefleet.features.snapshots.unread_storages import unread_volume_findings
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
-from pvefleet.model.replicas.volumes import first_volume, is_volume, split_properties
+from pvefleet.model.replicas.volumes import bytes_of, first_volume, is_volume, split_properties
 
 _GIB = 2**30
 

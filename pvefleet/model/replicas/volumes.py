@@ -181,3 +181,10 @@ def _replicated(key: str, value: str, storages: Mapping[str, Storage]) -> Volume
     replicable = storage is not None and is_local_zfs(storage)
     missing = "" if storage is not None or name.startswith("/") or place == _IMPLICIT else place
     return Volume(key, name, replicable, left_out, options.get("size", ""), missing)
+
+
+@lru_cache(maxsize=1024)
+def bytes_of(size: str) -> int | None:
+    """Convert a Proxmox VE size such as ``32G`` to bytes. Return None if *size* is invalid."""
+    match = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)([KMGT]?)", size)
+    return int(float(match[1]) * 1024 ** " KMGT".index(match[2] or " ")) if match else None

@@ -22,8 +22,7 @@ from pvefleet.features.guests.placement.fit import Doubt, Need, Obstacle
 from pvefleet.features.guests.placement.storage_fit import NodeStorages
 from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.features.guests.placement.target_node import TargetNode
-from pvefleet.features.guests.replicas.state import bytes_of
-from pvefleet.model.replicas.volumes import FALSE_VALUES, dataset_of, split_properties
+from pvefleet.model.replicas.volumes import FALSE_VALUES, bytes_of, dataset_of, split_properties
 
 _DRIVE = re.compile(r"(?:(?:ide|sata|scsi|virtio|mp|unused)[0-9]+|efidisk0|tpmstate0|rootfs|vmstate)")
 _BASE = re.compile(r":(?:[0-9]+/)?((?:base|basevol)-[0-9]+-[^/]+)/")

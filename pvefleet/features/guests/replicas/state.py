@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator
-from functools import lru_cache
 
 from pvefleet.core.formatting import span
 from pvefleet.core.program import PROGRAM
 from pvefleet.features.guests.needs import Needs
 from pvefleet.model.copies.copy import Copy
 from pvefleet.model.replicas.target_only import Pool
-from pvefleet.model.replicas.volumes import REPLICATION_SNAPSHOT
+from pvefleet.model.replicas.volumes import REPLICATION_SNAPSHOT, bytes_of
 
 
 def identity_doubt(
@@ -66,10 +64,3 @@ def outdated_config_notes(guest: Needs, pool: Pool) -> Iterator[str]:
                 f"{disk.key} was resized after the last replication, and the replica has {size}; update the "
                 f"configuration: {rescan} --vmid {guest.vmid}"
             )
-
-
-@lru_cache(maxsize=1024)
-def bytes_of(size: str) -> int | None:
-    """Convert a Proxmox VE size such as ``32G`` to bytes. Return None if *size* is invalid."""
-    match = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)([KMGT]?)", size)
-    return int(float(match[1]) * 1024 ** " KMGT".index(match[2] or " ")) if match else None

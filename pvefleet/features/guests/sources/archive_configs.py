@@ -17,6 +17,7 @@ from parsers.guest_conf import GuestConf
 from pvefleet.core.node_runtime.programs import python_program
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
 from pvefleet.facts.sources import Answers, Source, observe, scaled_timeout
+from pvefleet.model.replicas.volumes import bytes_of
 
 
 class DiskContent(StrEnum):
@@ -140,8 +141,6 @@ _VM_DISK = re.compile(r"(?:ide|sata|scsi|virtio|efidisk|tpmstate)\d+")
 _MOUNT_POINT = re.compile(r"rootfs|mp\d+")
 _CLOUD_INIT = re.compile(r"[:/](?:vm-\d+-)?cloudinit(?:\.\w+)?$")
 _CLOUD_INIT_BYTES = 4 << 20
-_SIZE = re.compile(r"(\d+(?:\.\d+)?)([KMGT]?)")
-_UNITS = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 _ON = frozenset({"1", "on", "yes", "true"})
 
 
@@ -210,7 +209,7 @@ def _vm_disks(conf: GuestConf, mapped: frozenset[str]) -> Iterator[ArchiveDisk]:
                 content = DiskContent.DROPPED
             else:
                 content = DiskContent.INCLUDED if key in mapped else DiskContent.REFERENCED
-            yield ArchiveDisk(key, volume, _size(properties), content)
+            yield ArchiveDisk(key, volume, bytes_of(properties.get("size", "")), content)
 
 
 def _mount_points(conf: GuestConf) -> Iterator[ArchiveDisk]:
@@ -220,7 +219,7 @@ def _mount_points(conf: GuestConf) -> Iterator[ArchiveDisk]:
         else:
             is_included = key == "rootfs" or properties.get("backup", "").lower() in _ON
             content = DiskContent.INCLUDED if is_included else DiskContent.EMPTY
-        yield ArchiveDisk(key, volume, _size(properties), content)
+        yield ArchiveDisk(key, volume, bytes_of(properties.get("size", "")), content)
 
 
 def _volumes(conf: GuestConf, keys: re.Pattern[str], default_key: str) -> Iterator[tuple[str, str, dict[str, str]]]:
@@ -229,8 +228,3 @@ def _volumes(conf: GuestConf, keys: re.Pattern[str], default_key: str) -> Iterat
             parts = (part if "=" in part else f"{default_key}={part}" for part in value.split(",") if part)
             properties = dict(part.split("=", 1) for part in parts)
             yield key, properties.get(default_key, ""), properties
-
-
-def _size(properties: Mapping[str, str]) -> int | None:
-    match = _SIZE.fullmatch(properties.get("size", ""))
-    return int(float(match[1]) * _UNITS[match[2]]) if match else None
