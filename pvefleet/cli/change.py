@@ -16,12 +16,7 @@ from pvefleet.cli.consent import SecretSource, collect_secrets, confirm_plan, pa
 from pvefleet.cli.evidence.liveness_monitor import LivenessMonitor, Monitored
 from pvefleet.cli.evidence.statement_journal import journal_statements, revoke_statements
 from pvefleet.cli.fleet import Fleet
-from pvefleet.cli.next_commands import (
-    ending_with,
-    resumable_without_terminal,
-    typed_command,
-    with_typed_options,
-)
+from pvefleet.cli.next_commands import ending_with, resumable_without_terminal, typed_command, with_typed_options
 from pvefleet.cli.node_off import establish_off
 from pvefleet.cli.other_clusters import OtherClusters
 from pvefleet.cli.polling import TimedFacts, observe

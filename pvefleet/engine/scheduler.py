@@ -16,15 +16,7 @@ from typing import Protocol
 from pvefleet.core.errors import Refused
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.node import Node
-from pvefleet.engine import (
-    guard,
-    journal_copies,
-    lease,
-    queued_tasks,
-    quorum_gains,
-    stale_leases,
-    step_execution,
-)
+from pvefleet.engine import guard, journal_copies, lease, queued_tasks, quorum_gains, stale_leases, step_execution
 from pvefleet.engine.blockers import awaited_text
 from pvefleet.engine.cfs_locks import LockWaiter
 from pvefleet.engine.commands import Command

@@ -10,13 +10,7 @@ from itertools import groupby
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.cli.views.console import (
-    print_advice,
-    print_command,
-    print_labeled,
-    print_next_steps,
-    shows_all_columns,
-)
+from pvefleet.cli.views.console import print_advice, print_command, print_labeled, print_next_steps, shows_all_columns
 from pvefleet.cli.views.findings import print_findings
 from pvefleet.cli.views.rows import Cell, Column, print_rows
 from pvefleet.cli.views.run_advice import is_resumed_by_runbook, print_run_advice

@@ -44,10 +44,7 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.redundancy import last_copy_lines
 from pvefleet.model.guests.owed import left_volumes, recorded_entry, recorded_starts
 from pvefleet.model.replicas.jobs import effective_target
-from pvefleet.model.replicas.target_only import (
-    describe_writes,
-    pool_of,
-)
+from pvefleet.model.replicas.target_only import describe_writes, pool_of
 from pvefleet.model.replicas.unsalvaged import job_to
 from pvefleet.model.verdict import is_blocked
 

@@ -41,12 +41,7 @@ from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.guest_power import checks, other_site, steps
 from pvefleet.features.guest_power.impact import impact_lines, labels
-from pvefleet.features.guest_power.obstacles import (
-    Assessment,
-    assess,
-    obstacle_findings,
-    offline_nodes,
-)
+from pvefleet.features.guest_power.obstacles import Assessment, assess, obstacle_findings, offline_nodes
 from pvefleet.features.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
 from pvefleet.features.guest_power.sources.instances import GUEST_INSTANCES
 from pvefleet.features.guests import rescue, start_checks

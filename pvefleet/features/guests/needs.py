@@ -18,14 +18,7 @@ from pvefleet.features.guests.cpu_models import required_cpu_flags
 from pvefleet.features.guests.startup import Startup, parse_startup
 from pvefleet.model.copies.zfs import LocalDisk
 from pvefleet.model.guests.identity import creation_time, registration_time
-from pvefleet.model.replicas.volumes import (
-    Volume,
-    dataset_of,
-    first_volume,
-    is_excluded,
-    split_properties,
-    volume_of,
-)
+from pvefleet.model.replicas.volumes import Volume, dataset_of, first_volume, is_excluded, split_properties, volume_of
 
 MIB = 2**20
 _DEFAULT_MEMORY = "512"

@@ -9,11 +9,7 @@ from functools import partial
 from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
-from pvefleet.core.findings.drain import (
-    AFFINITY_BLOCKS_MIGRATION,
-    HA_WOULD_MIGRATE_BACK,
-    OTHER_RESOURCES_MIGRATE_TOO,
-)
+from pvefleet.core.findings.drain import AFFINITY_BLOCKS_MIGRATION, HA_WOULD_MIGRATE_BACK, OTHER_RESOURCES_MIGRATE_TOO
 from pvefleet.core.grouping import grouped
 from pvefleet.core.stored_names import stored_as
 from pvefleet.core.task_call import TaskCall

@@ -12,10 +12,7 @@ from dataclasses import dataclass, replace
 
 from pvefleet.core.program import NAME
 from pvefleet.features.ha.report import Compliance, Placement
-from pvefleet.model.ha.rule_conflicts import (
-    Constraint,
-    abbreviate_names,
-)
+from pvefleet.model.ha.rule_conflicts import Constraint, abbreviate_names
 from pvefleet.model.ha.rule_kinds import RuleKind
 from pvefleet.model.ha.rules import resolve_rules
 from pvefleet.model.ha.state import HaModel

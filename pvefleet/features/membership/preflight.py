@@ -41,12 +41,7 @@ from pvefleet.model.network.links import link_findings, link_rows
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.reinstalled import reinstalled_nodes
 from pvefleet.model.nodes.separated import separated_nodes
-from pvefleet.model.nodes.standing import (
-    Standing,
-    cluster_conf,
-    nodes_of_unknown_standing,
-    restrict_to_nodelist,
-)
+from pvefleet.model.nodes.standing import Standing, cluster_conf, nodes_of_unknown_standing, restrict_to_nodelist
 from pvefleet.model.quorum.authkeys import authkey_findings
 from pvefleet.model.quorum.expected_votes import main_quorum_status
 from pvefleet.model.quorum.qdevice import configured_qdevice_votes

@@ -37,11 +37,7 @@ from pvefleet.features.guests import rescue
 from pvefleet.features.guests.owed_steps import forget_failover_step
 from pvefleet.features.guests.placement.fit import doubt_findings
 from pvefleet.features.guests.placement.prerequisites import migration_doubts
-from pvefleet.features.guests.placement.replica_fit import (
-    deletion_notes,
-    keeps_unconfigured_disks,
-    run_loses_no_data,
-)
+from pvefleet.features.guests.placement.replica_fit import deletion_notes, keeps_unconfigured_disks, run_loses_no_data
 from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.features.guests.placement.transfer_fit import transfer_findings
 from pvefleet.features.guests.provider_findings import guest_stop_findings

@@ -31,10 +31,7 @@ from pvefleet.model.ha.rule_conflicts import kept_together
 from pvefleet.model.ha.rules import all_constraints
 from pvefleet.model.nodes.releases import pve_release
 from pvefleet.model.replicas.jobs import DEFAULT_SCHEDULE, effective_target, schedule_of
-from pvefleet.model.replicas.unreplicated import (
-    displaced_guests,
-    endangered_by_rejoin,
-)
+from pvefleet.model.replicas.unreplicated import displaced_guests, endangered_by_rejoin
 
 _DISK_KEY = re.compile(r"(?:ide|sata|scsi|virtio)[0-9]+|rootfs")
 _GUEST_VOLUME = re.compile(r"(?P<parent>.+)/(?P<name>(?:vm|subvol)-(?P<vmid>[0-9]+)-[^/]+)")

@@ -7,10 +7,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache, partial
 
 from pvefleet.core.advice import NextStep, pvefleet_step
-from pvefleet.core.findings.snapshots import (
-    DELETION_BLOCKERS_UNKNOWN,
-    DELETION_IMPOSSIBLE,
-)
+from pvefleet.core.findings.snapshots import DELETION_BLOCKERS_UNKNOWN, DELETION_IMPOSSIBLE
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.commands import Command
 from pvefleet.engine.detached import watch_queue

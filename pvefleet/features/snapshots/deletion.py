@@ -7,11 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.core.finding import Finding
-from pvefleet.core.findings.snapshots import (
-    DELETION_IMPOSSIBLE,
-    GUESTS_WITHOUT_DISKS,
-    SNAPSHOTS_UNKNOWN,
-)
+from pvefleet.core.findings.snapshots import DELETION_IMPOSSIBLE, GUESTS_WITHOUT_DISKS, SNAPSHOTS_UNKNOWN
 from pvefleet.core.formatting import count, listed
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits

@@ -13,9 +13,7 @@ from functools import partial
 
 from pvefleet.core.advice import NextStep, remark, suggest
 from pvefleet.core.finding import Finding
-from pvefleet.core.findings.snapshots import (
-    HA_RESOURCES_UNKNOWN,
-)
+from pvefleet.core.findings.snapshots import HA_RESOURCES_UNKNOWN
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import detached
@@ -42,9 +40,7 @@ from pvefleet.features.guests.ceph_pools import full_pool_findings
 from pvefleet.features.guests.locks.removal import unlock_command
 from pvefleet.features.guests.placement.fit import Need, Obstacle
 from pvefleet.features.guests.provider_findings import guest_stop_findings, guest_stop_impact
-from pvefleet.features.guests.replicas.snapshot_disks import (
-    jobs_of,
-)
+from pvefleet.features.guests.replicas.snapshot_disks import jobs_of
 from pvefleet.features.guests.selection import select_single_guest
 from pvefleet.features.guests.sources.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.features.guests.steps import guest_marks, guest_state

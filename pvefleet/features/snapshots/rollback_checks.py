@@ -27,12 +27,7 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.storage.operations import rollback_bytes, rolls_back_only_to_newest
 from pvefleet.core.storage.types import is_local_zfs
 from pvefleet.core.task_call import TaskCall
-from pvefleet.features.guests.replicas.snapshot_disks import (
-    REPLICATION_PREFIX,
-    jobs_of,
-    pools_by_node,
-    zfs_datasets,
-)
+from pvefleet.features.guests.replicas.snapshot_disks import REPLICATION_PREFIX, jobs_of, pools_by_node, zfs_datasets
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.guests.storages import volumes_of

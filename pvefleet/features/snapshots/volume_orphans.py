@@ -15,12 +15,7 @@ from pvefleet.facts.storage.volumes import StorageVolumes
 from pvefleet.features.guests.replicas.snapshot_disks import expected_snapshots
 from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.guests.storages import volumes_of
-from pvefleet.features.guests.volume_snapshots import (
-    DiskSnapshot,
-    listed_places,
-    listed_snapshots,
-    ram_states,
-)
+from pvefleet.features.guests.volume_snapshots import DiskSnapshot, listed_places, listed_snapshots, ram_states
 from pvefleet.features.guests.volume_users import disk_name, search_command, users_of
 from pvefleet.features.snapshots.orphan_proof import IN_VOLUME_CHAIN, Candidate, missing_on_disk
 from pvefleet.features.snapshots.report import Orphan, OrphanKind

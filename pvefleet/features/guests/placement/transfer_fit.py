@@ -14,13 +14,7 @@ from pvefleet.core.findings.node import TRANSFERS_WOULD_FAIL
 from pvefleet.facts.demand import ask
 from pvefleet.facts.host.health import HOST_KEY
 from pvefleet.facts.observation import Problem, ProblemKind, Seen, polled
-from pvefleet.facts.pve.node_logins import (
-    MIGRATION,
-    NODE_LOGINS,
-    REPLICATION,
-    TRANSFER_NETWORKS,
-    NodeLogin,
-)
+from pvefleet.facts.pve.node_logins import MIGRATION, NODE_LOGINS, REPLICATION, TRANSFER_NETWORKS, NodeLogin
 from pvefleet.features.guests.placement.fit import Obstacle
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster

@@ -27,12 +27,7 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.unknown_sharing import unknown_sharing_findings
 from pvefleet.model.ha.state import HaModel
 from pvefleet.model.replicas.jobs import ReplicationView
-from pvefleet.model.replicas.volumes import (
-    FALSE_VALUES,
-    Volume,
-    local_disks,
-    replicated_volumes,
-)
+from pvefleet.model.replicas.volumes import FALSE_VALUES, Volume, local_disks, replicated_volumes
 
 
 def coverage_findings(

@@ -21,10 +21,7 @@ from pvefleet.features.recovery.guest_restore.archive_check import DAMAGED
 from pvefleet.features.recovery.guest_restore.premise import OldVolume, RestoredGuest
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.ownership import (
-    confirmed_owners,
-    why_owners_are_unconfirmed,
-)
+from pvefleet.model.guests.ownership import confirmed_owners, why_owners_are_unconfirmed
 from pvefleet.model.membership import lacks_pmxcfs
 from pvefleet.model.quorum.expected_votes import offline_nodes
 from pvefleet.model.replicas.target_only import pool_of

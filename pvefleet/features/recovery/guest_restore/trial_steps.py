@@ -15,14 +15,7 @@ from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
 from pvefleet.facts.runs.detached import UNIT as TASK_UNIT
 from pvefleet.features.guest_power.checks import can_start_guests
 from pvefleet.features.guests.backup.restore_tests import active_test, tests_recorded_on
-from pvefleet.features.guests.sources.trials import (
-    FOLDER,
-    RECORDS,
-    UNIT,
-    ActiveTrial,
-    TrialOutcome,
-    TrialResult,
-)
+from pvefleet.features.guests.sources.trials import FOLDER, RECORDS, UNIT, ActiveTrial, TrialOutcome, TrialResult
 from pvefleet.features.recovery.guest_restore import trial_program
 from pvefleet.features.recovery.guest_restore.checks import is_online, is_owned_by
 from pvefleet.features.recovery.guest_restore.trial_config import TrialPlan
