@@ -11,7 +11,7 @@ from lab.client import Lab
 from lab.launch import free_block
 from lab.pve.real.containers import MOUNTS
 from lab.scenes import shell
-from pvefleet.features.failover.salvage import _RENAME
+from pvefleet.features.failover.salvage_steps import _RENAME
 from tests.support.labs import shared_lab, stop_shared_labs
 from tests.support.waiting import poll_until, wait_for_script, wait_until
 from tests.system.conftest import CHANGE_SECONDS, FIRST_BLOCK, CommandResult, Operator
