@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.held_guests import DOWN_SINCE_CRASH, MAYBE_DOWN_SINCE_CRASH
@@ -26,16 +26,14 @@ def crashed_guest_findings(cluster: Cluster) -> Iterator[Finding]:
         return
     if not cluster.was_polled(lambda node: node.task_history):
         return
-    from pvefleet.features.guest_power.was_running import choose_guests
-
-    choice = choose_guests(cluster, "", [node.name for node in crashed])
+    were_running, with_record = _by_black_boxes(cluster, crashed)
     for node in crashed:
         samples = node.running_before_boot.or_else({})
         stopped = _stopped_since_boot(cluster, node)
-        recorded = {guest.vmid for guest in stopped if guest.vmid in choice.vmids and guest.starts_at_boot.is_no}
+        recorded = {guest.vmid for guest in stopped if guest.vmid in were_running and guest.starts_at_boot.is_no}
         guests = [guest for guest in stopped if guest.vmid in recorded or samples.get(guest.vmid)]
         doubts = []
-        if node.running_before_boot.was_polled and not samples and node.name not in choice.ages and not guests:
+        if node.running_before_boot.was_polled and not samples and node.name not in with_record and not guests:
             guests = [guest for guest in stopped if not owed.was_never_started(cluster, guest.vmid, node.name)]
             doubts.append(_why_no_samples(node))
         # A guest that has run elsewhere since the crash has come back by a migration, which changes its configuration.
@@ -48,6 +46,17 @@ def crashed_guest_findings(cluster: Cluster) -> Iterator[Finding]:
         doubts += [describe_unread(host.task_history, host.name) for host in hosts if not host.task_history.is_read]
         if guests:
             yield _finding(node.name, [guest.vmid for guest in guests], doubts)
+
+
+def _by_black_boxes(cluster: Cluster, nodes: Sequence[ClusterNode]) -> tuple[Collection[int], Collection[str]]:
+    """Return the stopped guests of *nodes* that were running before the boot, and the nodes that have such a record."""
+    if not any(any(cluster.black_box_summaries(node)) for node in cluster.nodes):
+        return (), ()
+    # This imports the engine, which takes a tenth of a status.
+    from pvefleet.features.guest_power.was_running import choose_guests
+
+    choice = choose_guests(cluster, "", [node.name for node in nodes])
+    return choice.vmids, choice.ages
 
 
 def _stopped_since_boot(cluster: Cluster, node: ClusterNode) -> list[Guest]:
