@@ -32,6 +32,8 @@ from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 
+_MAX_RECENT_TASKS = 25
+"""Proxmox VE drops older tasks from its list of active tasks."""
 RECENT_BOOT_SECONDS = 6 * 3600.0
 """For this long after a node's boot, the status looks for the guests that HA has recovered from the node."""
 _FENCING_SECONDS = 60.0
@@ -134,7 +136,12 @@ def has_crashed_recently(node: NodeFacts) -> bool:
     ha, machine = node.get(HA), node.machine.or_none
     if ha is None or machine is None or machine.uptime >= _DAY:
         return False
-    return ha.stopped_all_at < machine.clock - machine.uptime - RECENT_BOOT_SECONDS
+    tasks, booted = ha.recent_tasks, int(machine.clock - machine.uptime)
+    if 0 < len(tasks) < _MAX_RECENT_TASKS and tasks[0][0] >= booted and tasks[0][1] == "startall":
+        return False  # The node's very first task is that of this boot.
+    # Every boot runs startall, so a stopall before an earlier boot says nothing about the end of that boot.
+    previous = max((time for time, kind in tasks if kind == "startall" and time < booted), default=0)
+    return not any(kind == "stopall" and time >= max(previous, booted - RECENT_BOOT_SECONDS) for time, kind in tasks)
 
 
 def _may_have_lost_a_guest_in_a_crash(facts: ClusterFacts) -> bool:

@@ -139,7 +139,7 @@ class HaFacts:
 
     *failovers* is sorted oldest first, and is None if the journal was not requested. *failing_migrations* comes
     from the same source as *moving*, which has the problem if that source could not be read.
-    *stopped_all_at* is when the node last stopped all guests, as a clean shutdown does; 0 if no such task is listed.
+    *recent_tasks* has the start time and the type of the node's last tasks, the oldest first.
     """
 
     clock: float
@@ -149,7 +149,7 @@ class HaFacts:
     moving: Seen[tuple[RunningMigration, ...]]
     failovers: Seen[tuple[HaFailover, ...]] | None = None
     failing_migrations: tuple[FailingMigration, ...] = ()
-    stopped_all_at: int = 0
+    recent_tasks: tuple[tuple[int, str], ...] = ()
 
 
 T = TypeVar("T")
@@ -217,7 +217,7 @@ def parse_ha(answers: PollAnswers) -> HaFacts:
         moving=listed.map(_running_migrations),
         failovers=_failovers(answers, "ha-journal") if HA_HISTORY in answers.sections else None,
         failing_migrations=tuple(_failing_migrations(tasks, now=answers.ended)),
-        stopped_all_at=max((task.upid.starttime for task in tasks if task.upid.type == "stopall"), default=0),
+        recent_tasks=tuple(sorted((task.upid.starttime, task.upid.type) for task in tasks)),
     )
 
 
