@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["pvefleet.features.guests.steps.gates"]
+
 from collections.abc import Iterator
 from dataclasses import replace
 

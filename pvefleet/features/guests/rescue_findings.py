@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["pvefleet.features.guests.steps.gates", "pvefleet.features.guests.placement.volume_fit"]
+
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["pvefleet.features.guests.steps.gates"]
+
 from collections.abc import Collection, Iterator, Sequence
 
 from pvefleet.core.finding import Finding

@@ -2,6 +2,12 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = [
+    "pvefleet.features.guests.steps.gates",
+    "pvefleet.features.guests.backup",
+    "pvefleet.features.guests.backup.standby",
+]
+
 from collections.abc import Iterable, Iterator, Sequence
 
 from pvefleet.core.advice import pvefleet_step, remark

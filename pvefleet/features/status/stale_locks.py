@@ -6,6 +6,8 @@ therefore only a suspect until a second poll shows the same.
 
 from __future__ import annotations
 
+__lazy_modules__ = ["pvefleet.features.guests.locks.findings"]
+
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 

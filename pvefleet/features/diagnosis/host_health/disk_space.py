@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["pvefleet.features.diagnosis.host_health.guests_at_risk"]
+
 from collections.abc import Iterator
 
 from pvefleet.core.advice import manual_step, native_step

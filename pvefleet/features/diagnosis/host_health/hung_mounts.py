@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["pvefleet.features.diagnosis.host_health.guests_at_risk"]
+
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["pvefleet.features.guests.steps.gates"]
+
 from collections.abc import Iterator, Sequence
 
 from pvefleet.core.advice import Fix, pvefleet_step, remark

@@ -6,6 +6,8 @@ confirmed off, or its counterpart is stopped and held.
 
 from __future__ import annotations
 
+__lazy_modules__ = ["pvefleet.features.guests.steps.gates"]
+
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 

@@ -5,6 +5,8 @@ The status lists no volumes, so ``node.restore`` enters each such VMID in the re
 
 from __future__ import annotations
 
+__lazy_modules__ = ["pvefleet.features.guests.comparison.staleness"]
+
 from collections.abc import Iterator, Mapping
 
 from pvefleet.core.advice import pvefleet_step
