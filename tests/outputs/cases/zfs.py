@@ -6,7 +6,7 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.features.diagnosis.sources.boot_system import ENCRYPTION_ROOTS
 from pvefleet.features.diagnosis.sources.pool_health import POOL_STATES
-from pvefleet.features.failover import salvage
+from pvefleet.features.failover import salvage_steps
 from pvefleet.features.recovery.node_restore.node_program import Restore
 from pvefleet.features.snapshots.sources.zfs_references import ZFS_REFERENCES
 from tests.outputs.case import empty, failing, known, reads, rows
@@ -135,10 +135,10 @@ def suspended_pool(node: ReplayNode) -> object:
 
 @reads(
     empty("debian-13/zfs/rename", (0, False)),
-    failing("debian-13/zfs/rename-busy debian-13/zfs/exists", (salvage.REFUSED, True)),
+    failing("debian-13/zfs/rename-busy debian-13/zfs/exists", (salvage_steps.REFUSED, True)),
 )
 def salvaged_volume(node: ReplayNode) -> object:
-    result = node.shell(salvage._RENAME, "200", *node.captures[0].argv[2:], "-")
+    result = node.shell(salvage_steps._RENAME, "200", *node.captures[0].argv[2:], "-")
     return result.exit, "fuser" in result.text
 
 
