@@ -108,11 +108,12 @@ class Hosts:
         own = {"etc/corosync/authkey": BackupFile(b"the key")} if is_clustered else {}
         release = f"pve-manager/{world[world.listed[0]].version}/14a22df3"
         hosts = {
-            name: HostFiles(name, release, fingerprint, 5000, own | _nics(node), (), True)
+            name: HostFiles(name, release, fingerprint, 5000, own | _nics(node), {}, (), {}, True)
             for name, node in world.nodes.items()
         }
         run = f"{datetime.fromtimestamp(self.stage.now, UTC):%Y%m%d-%H%M%S}-0001"
-        return Backup(run, world.listed[0], fingerprint, 5000, database.read_bytes(), files, hosts, ())
+        digest = hashlib.sha256(database.read_bytes()).hexdigest()
+        return Backup(run, world.listed[0], "", digest, fingerprint, 5000, database.read_bytes(), files, hosts, ())
 
     def corosync_files(self, name: str) -> Mapping[str, BackupFile]:
         """Return what ``node.restore`` reads from a running member."""

@@ -5,6 +5,7 @@ The real restore and hold programs run on test directories. The systemd commands
 
 from __future__ import annotations
 
+import hashlib
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -66,7 +67,7 @@ def host_files(files: Mapping[str, str], *, nodeid: int = 2) -> HostFiles:
     ]
     texts = {INTERFACES: json.dumps(nics), "etc/network/interfaces": NETWORK, **files}
     content = {path: BackupFile(text.encode()) for path, text in texts.items()}
-    return HostFiles(NODE, "pve-manager/9.2.11/14a22df3", FINGERPRINT, 5000, content, (), True)
+    return HostFiles(NODE, "pve-manager/9.2.11/14a22df3", FINGERPRINT, 5000, content, {}, (), {}, True)
 
 
 def make_backup(world: RebuildWorld, files: Mapping[str, str] | None = None, **changes: Any) -> Backup:
@@ -75,7 +76,8 @@ def make_backup(world: RebuildWorld, files: Mapping[str, str] | None = None, **c
     pve |= {"corosync.conf": world.generate_conf(3), "storage.cfg": ALL_STORAGES, "priv/pve-root-ca.key": "old CA key"}
     content = {path: text.encode() for path, text in {**pve, **(files or {})}.items()}
     host = host_files({"etc/corosync/authkey": "old key", "etc/fstab": "UUID=1 /srv ext4 defaults 0 2\n"})
-    backup = Backup("20261120-010000-0001", NODE, FINGERPRINT, 5000, b"", content, {NODE: host}, ())
+    digest = hashlib.sha256(repr(content).encode()).hexdigest()
+    backup = Backup("20261120-010000-0001", NODE, "", digest, FINGERPRINT, 5000, b"", content, {NODE: host}, ())
     return replace(backup, **changes)
 
 

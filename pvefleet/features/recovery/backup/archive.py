@@ -93,6 +93,8 @@ def verify(entries: Entries, source: str) -> Backup:
         return Backup(
             manifest["name"],
             own.node,
+            str(manifest["reason"]),
+            _digest(repr(sorted(manifest["files"].items())).encode() + manifest["name"].encode()),
             own.fingerprint,
             own.database_version,
             own.files[DATABASE].data if DATABASE in own.files else None,
@@ -136,6 +138,11 @@ def _verify_node(entries: Entries, prefix: str, source: str) -> tuple[dict[str, 
             if not is_omitted:
                 raise DamagedBackup(source, f"{prefix}{path} is missing")
             missing.append(path)
+    links = {
+        path.removeprefix(prefix): entry
+        for path, entry in entries.items()
+        if isinstance(entry, str) and path.startswith(prefix) and not path.removeprefix(prefix).startswith(PEERS)
+    }
     # The first release stored no fingerprint, but the same digests are among the checksums.
     fingerprint = manifest.get("fingerprint") or ":".join(manifest["files"].get(path, "") for path in _IDENTITY)
     # A withheld file has no checksum, but pmxcfs gives it the same size and time on every node.
@@ -148,7 +155,9 @@ def _verify_node(entries: Entries, prefix: str, source: str) -> tuple[dict[str, 
         read_fingerprint(fingerprint),
         int(manifest["database_version"]),
         files,
+        links,
         tuple(missing),
+        dict(manifest.get("unread", {})),
         "unread" in manifest,
         _digest(repr(sorted(item for item in versions.items() if _SETTING.match(item[0]))).encode()),
         withheld,

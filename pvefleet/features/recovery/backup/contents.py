@@ -77,7 +77,9 @@ class HostFiles:
     Attributes:
         release: the output of ``pveversion``; empty if it is unknown.
         database_version: the version of /etc/pve on this node.
+        links: the target of each symbolic link.
         missing_secrets: the files that the node had, but that the download omitted.
+        unread: why a file or a part of the layout could not be saved, by path.
         has_host_settings: false for an older backup, which has only the corosync and network configuration.
         settings_digest: identifies the content of /etc/pve on this node, without the status files of HA.
         withheld: the details of the omitted and the filtered files, by path. Downloads up to 0.6.0 have none.
@@ -88,7 +90,9 @@ class HostFiles:
     fingerprint: ClusterFingerprint
     database_version: int
     files: Mapping[str, BackupFile]
+    links: Mapping[str, str]
     missing_secrets: tuple[str, ...]
+    unread: Mapping[str, str]
     has_host_settings: bool
     settings_digest: str = ""
     withheld: Mapping[str, WithheldFile] = field(default_factory=dict)
@@ -124,6 +128,8 @@ class Backup:
     Attributes:
         name: the ID of the run that made the backup. It starts with the time in UTC.
         node: the node that :attr:`database` and :attr:`pve_files` come from.
+        reason: the command that made the backup.
+        digest: identifies the backup, so that a resumed run can check that it was given the same one.
         database: config.db; None if the backup was downloaded without secrets.
         pve_files: the files in /etc/pve, by path relative to it.
         hosts: the host files by node name. An older backup has only those of :attr:`node`.
@@ -134,6 +140,8 @@ class Backup:
 
     name: str
     node: str
+    reason: str
+    digest: str
     fingerprint: ClusterFingerprint
     database_version: int
     database: bytes | None = field(repr=False)

@@ -10,7 +10,6 @@ import shutil
 import subprocess
 import tarfile
 import tracemalloc
-import zlib
 from dataclasses import replace
 from pathlib import Path
 
@@ -74,12 +73,8 @@ def test_one_encrypted_cluster_backup_file_has_the_host_files_and_secrets_of_eve
     peer = opened.hosts["pve02"]
     assert peer.files[HOST_KEY] == BackupFile(SECRET + b"pve02", 0o600)
     assert {"etc/fstab", "usr/local/lib/systemd/network/50-pve-nic0.link", "layout/mounts.txt"} <= peer.files.keys()
-    assert peer.has_host_settings
+    assert (peer.links, peer.has_host_settings) == ({"etc/modules": "/etc/pve/modules"}, True)
     assert SECRET.decode() not in repr(opened)
-    padded, _ = encryption.decrypt(encrypted.read_bytes(), passphrase(), "the backup")
-    with tarfile.open(fileobj=io.BytesIO(zlib.decompressobj(wbits=31).decompress(padded))) as archive:
-        links = [(link.name, link.linkname) for link in archive if link.issym() and "/peers/" in link.name]
-    assert links == [(f"{opened.name}/peers/pve02/etc/modules", "/etc/pve/modules")]
 
 
 @pytest.mark.slow
@@ -248,7 +243,7 @@ def test_backup_reports_the_permanent_mac_address_of_a_bond_member() -> None:
     entry = {"ifname": "nic1", "link_type": "ether", "address": "aa:00", "permaddr": "AA:01", "master": "bond0"}
     files = {INTERFACES: BackupFile(json.dumps([{"ifname": "lo", "link_type": "loopback"}, entry]).encode())}
 
-    host = HostFiles("pve01", "", UNKNOWN_FINGERPRINT, 1, files, (), True)
+    host = HostFiles("pve01", "", UNKNOWN_FINGERPRINT, 1, files, {}, (), {}, True)
 
     assert host.nics == (Nic("nic1", "aa:01", master="bond0"),)
 
