@@ -38,6 +38,7 @@ _WRAPPERS = {"env": 0, "exec": 0, "flock": 1, "nice": 0, "probe": 1, "timeout": 
 _OPTIONS_WITH_VALUE = {"-k", "-s", "-n"}
 _RUNS_ON_NODE = re.compile(r"_program\.py|_on_node\.py|emergency/(job|guest_stopper)")
 _STARTS_PROCESS = re.compile(r"\b_?(run|start|check_output|Popen)$")
+_SENDS_SHELL = re.compile(r"Source|([\w.]+\.)?run_script")
 _PYTHON = re.compile(r"\s*import \w")
 _WITHOUT_SHELL = ("core/findings/", "cli/views/", "features/runbooks/grammar.py")
 """These modules only print commands, or have a vertical bar in their messages."""
@@ -115,7 +116,7 @@ def _argvs(node: ast.AST) -> Iterator[list[str]]:
 def _scripts_with_read_output(path: Path, tree: ast.AST) -> Iterator[str]:
     """Yield the sources that a module declares, and the scripts that it sends with ``run_script``."""
     calls = [node for node in ast.walk(tree) if isinstance(node, ast.Call) and len(node.args) > 1]
-    texts = [call.args[1] for call in calls if ast.unparse(call.func) in ("Source", "run_script")]
+    texts = [call.args[1] for call in calls if _SENDS_SHELL.fullmatch(ast.unparse(call.func))]
     if not texts:
         return
     module = import_module(".".join(path.relative_to(PRODUCT.parent).with_suffix("").parts))
