@@ -7,7 +7,6 @@ While HA ignores its resources, a node starts every guest that has ``onboot: 1``
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from functools import partial
 
 from pvefleet.core.formatting import listed
@@ -81,7 +80,7 @@ def clear_step(guests: Sequence[ClusterGuest]) -> ActionStep:
         Command(guest.node, (PROGRAMS[guest.type], "set", str(guest.vmid), "--onboot", "0"), _COMMAND_TIMEOUT)
         for guest in guests
     )
-    return replace(_step(guests, commands, onboot=False), revert=Revert.on_abort(restore_step(guests)))
+    return _step(guests, commands, onboot=False)
 
 
 def restore_step(guests: Sequence[ClusterGuest]) -> ActionStep:
@@ -95,7 +94,7 @@ def restore_step(guests: Sequence[ClusterGuest]) -> ActionStep:
         )
         for guest in guests
     )
-    return replace(_step(guests, commands, onboot=True), atomic=True)
+    return _step(guests, commands, onboot=True)
 
 
 def _step(guests: Sequence[ClusterGuest], commands: tuple[Command, ...], *, onboot: bool) -> ActionStep:
@@ -110,6 +109,8 @@ def _step(guests: Sequence[ClusterGuest], commands: tuple[Command, ...], *, onbo
         act=commands,
         done=(partial(_has_onboot, vmids=tuple(guest.vmid for guest in guests), onboot=onboot),),
         timeout=_COMMAND_TIMEOUT,
+        atomic=onboot,
+        revert=None if onboot else Revert.on_abort(restore_step(guests)),
     )
 
 

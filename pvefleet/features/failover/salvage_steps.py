@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from functools import partial
 
 from pvefleet.core.node_runtime.scripts import shell_script
@@ -27,9 +26,15 @@ TIMEOUT = 20.0
 _RENAME = shell_script(__package__, "rename_volumes.sh", VOLUME_NAMES, REFUSED=REFUSED)
 
 
-def rename_step(node: str, vmid: int, volumes: tuple[SalvagedVolume, ...]) -> ActionStep:
-    """Return the step that gives the old *volumes* of a guest on *node* their salvaged names."""
+def rename_step(
+    node: str, vmid: int, volumes: tuple[SalvagedVolume, ...], *, is_renumbering: bool = False
+) -> ActionStep:
+    """Return the step that gives the old *volumes* of a guest on *node* their salvaged names.
+
+    With *is_renumbering*, the next step renames them again.
+    """
     threat = " to protect them from replication" if on_zfs(volumes) else ""
+    reason = ", which a restore has renumbered" if is_renumbering else threat
     back = ActionStep(
         id=f"back/{vmid}",
         title=f"restore the names of the old disks of guest {vmid} on {node}",
@@ -42,7 +47,7 @@ def rename_step(node: str, vmid: int, volumes: tuple[SalvagedVolume, ...]) -> Ac
     )
     return ActionStep(
         id=f"aside/{vmid}",
-        title=f"rename the old disks of guest {vmid} on {node}{threat}",
+        title=f"rename the old disks of guest {vmid} on {node}{reason}",
         gate=(
             partial(gates.is_quorate_and_owners_agree, node=node),
             partial(gates.no_longer_owns, node=node, vmids=(vmid,)),
@@ -53,7 +58,8 @@ def rename_step(node: str, vmid: int, volumes: tuple[SalvagedVolume, ...]) -> Ac
         targets=(Target(vmid),),
         done=(partial(volumes_are_renamed, node=node, volumes=volumes),),
         timeout=TIMEOUT,
-        revert=Revert.on_undo(with_import_gate(back, (node, vmid))),
+        on_resume=OnResume.TRUST_JOURNAL if is_renumbering else OnResume.REQUIRE,
+        revert=None if is_renumbering else Revert.on_undo(with_import_gate(back, (node, vmid))),
     )
 
 
@@ -81,9 +87,7 @@ def set_aside_steps(guest: Relocated) -> Iterator[ActionStep]:
     storages = {source: storage for storage, _, source in guest.kept_volumes}
     names = guest.set_aside.items()
     if volumes := tuple(SalvagedVolume(guest.vmid, old, new, lvm_storage=storages.get(old, "")) for old, new in names):
-        title = f"rename the old disks of guest {guest.vmid} on {guest.target}, which a restore has renumbered"
-        step = rename_step(guest.target, guest.vmid, volumes)
-        yield replace(step, title=title, on_resume=OnResume.TRUST_JOURNAL, revert=None)
+        yield rename_step(guest.target, guest.vmid, volumes, is_renumbering=True)
 
 
 def _on_lvm(volumes: Sequence[SalvagedVolume], *, aside: bool) -> list[tuple[str, str]]:

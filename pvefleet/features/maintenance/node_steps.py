@@ -15,7 +15,6 @@ from pvefleet.engine.steps import (
     ActionOptions,
     ActionStep,
     DecisionStep,
-    OnResume,
     Revert,
     Step,
     StepWithGoal,
@@ -131,9 +130,10 @@ def migration_lane(migration: Migration, pve_names: Mapping[str, str], *, target
     With *target_returns*, the lane waits for another lane to disable maintenance mode on its target.
     """
     accepts = partial(checks.accepts_guests, node=migration.target, is_returning=target_returns)
-    move = _move_step(migration, pve_names, accepts).with_gate(partial(checks.is_in_planned_state, migration=migration))
-    undo = Revert.on_undo(migrate_back_step(migration, pve_names, allow_maintenance=True))
-    return Migrate(migration.target, str(migration.vmid)).guest_lane(migration, replace(move, revert=undo))
+    undo = migrate_back_step(migration, pve_names, allow_maintenance=True)
+    move = _move_step(migration, pve_names, accepts, undo=undo)
+    move = move.with_gate(partial(checks.is_in_planned_state, migration=migration))
+    return Migrate(migration.target, str(migration.vmid)).guest_lane(migration, move)
 
 
 def migrate_back_step(migration: Migration, pve_names: Mapping[str, str], *, allow_maintenance: bool) -> ActionStep:
@@ -144,15 +144,15 @@ def migrate_back_step(migration: Migration, pve_names: Mapping[str, str], *, all
     """
     home = replace(migration, source=migration.target, target=migration.source, in_the_way=(), tight="")
     gate = () if allow_maintenance else (partial(checks.accepts_guests, node=home.target),)
-    return replace(_move_step(home, pve_names, *gate), id=f"home/{home.vmid}", on_resume=OnResume.REPORT)
+    return _move_step(home, pve_names, *gate)
 
 
-def _move_step(migration: Migration, pve_names: Mapping[str, str], *gate: Check) -> ActionStep:
+def _move_step(move: Migration, names: Mapping[str, str], *gate: Check, undo: ActionStep | None = None) -> ActionStep:
     """Return the step of ``guest.migrate`` with a further *gate*, and the check that the guest still fits."""
-    step = Migrate(migration.target, str(migration.vmid)).move_step(migration, pve_names[migration.target])
-    fits = partial(checks.still_fits, vmid=migration.vmid, node=migration.target, unverified=migration.unverified)
-    arrived = partial(_arrived_or_rolled_back, checks=step.settled, migration=migration)
-    return replace(step, settled=(arrived,)).with_gate(*gate, fits, timeout=_GATE_TIMEOUT)
+    arrived = partial(_arrived_or_rolled_back, migration=move)
+    step = Migrate(move.target, str(move.vmid)).move_step(move, names[move.target], arrived, undo)
+    fits = partial(checks.still_fits, vmid=move.vmid, node=move.target, unverified=move.unverified)
+    return step.with_gate(*gate, fits, timeout=_GATE_TIMEOUT)
 
 
 def _arrived_or_rolled_back(cluster: Cluster, *, checks: tuple[Check, ...], migration: Migration) -> Verdict:

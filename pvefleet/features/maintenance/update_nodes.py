@@ -183,14 +183,9 @@ class Update(Procedure[UpdatePremise]):
             Expected((UNREACHABLE_BUT_MEMBER,), node),
             Expected((NO_CRM_MASTER, *((QUORUM_LOST,) if loses_quorum else ()))),
         )
-        upgrade = update_packages.upgrade_step(node, turn.lists).with_gate(*gate, timeout=_GATE_TIMEOUT)
-        yield replace(
-            upgrade,
-            settled=(*upgrade.settled, *_HEALTHY, *((qdevice.is_qdevice_voting,) if premise.qdevice else ())),
-            steady=cluster_health.ring_ids,
-            stable_for=premise.stable_for,
-            expects=expects,
-        )
+        healthy = (*_HEALTHY, qdevice.is_qdevice_voting) if premise.qdevice else _HEALTHY
+        step = update_packages.upgrade_step(node, turn.lists, healthy, stable_for=premise.stable_for, expects=expects)
+        yield step.with_gate(*gate, timeout=_GATE_TIMEOUT)
         yield VerificationStep(
             id=f"services/{node}",
             title=f"wait until the services on {node} are running and HA manages its guests again",

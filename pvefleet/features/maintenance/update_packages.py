@@ -6,8 +6,7 @@ again on each node immediately before its own upgrade.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from dataclasses import replace
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 
 from parsers.apt_get_s import PackageChange
@@ -25,6 +24,7 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.core.versions import version_numbers
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.commands import Command
+from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.steps import ActionStep, Diagnosis
 from pvefleet.engine.transfer_watch import migrations_from
 from pvefleet.facts.runs.detached import FOLDER
@@ -212,9 +212,8 @@ def apt_log_hint(verb: str, nodes: tuple[str, ...]) -> Iterator[NextStep]:
 def apt_update_step(since: Mapping[str, int]) -> ActionStep:
     """Return the step that runs ``apt-get update`` on all nodes and checks that all of them may be upgraded."""
     title = f"run apt-get update on {', '.join(since)} and simulate the upgrade"
-    step = _lists_step("lists", title, {node: number + 1 for node, number in since.items()})
-    allowed = (partial(_allowed_by_new_lists, node=node) for node in since)
-    return replace(step, parallel=True, settled=(*step.settled, *allowed), atomic=True)
+    allowed = [partial(_allowed_by_new_lists, node=node) for node in since]
+    return _lists_step("lists", title, {node: number + 1 for node, number in since.items()}, allowed)
 
 
 def upgrade_number(since: int) -> int:
@@ -227,8 +226,11 @@ def lists_step(node: str, since: int) -> ActionStep:
     return _lists_step(f"lists/{node}", f"run apt-get update on {node}", {node: upgrade_number(since)})
 
 
-def _lists_step(id: str, title: str, numbers: Mapping[str, int]) -> ActionStep:
-    """Return a step that runs ``apt-get update``. *numbers* has the value of each node's counter afterwards."""
+def _lists_step(id: str, title: str, numbers: Mapping[str, int], allowed: Sequence[Check] = ()) -> ActionStep:
+    """Return a step that runs ``apt-get update``. *numbers* has the value of each node's counter afterwards.
+
+    Only the first step of a run, which is for all nodes at once, checks that the upgrades are *allowed*.
+    """
     done = {node: partial(_lists_are_new, node=node, number=number) for node, number in numbers.items()}
     return ActionStep(
         id=id,
@@ -236,14 +238,21 @@ def _lists_step(id: str, title: str, numbers: Mapping[str, int]) -> ActionStep:
         gate=tuple(partial(detached_tasks.is_not_running, node=node, task=LISTS) for node in numbers),
         act=tuple(_read_lists(node, number) for node, number in numbers.items()),
         done=tuple(done.values()),
-        settled=tuple(partial(_apt_succeeded, node=node, task=LISTS, done=done[node]) for node in numbers),
+        settled=(*(partial(_apt_succeeded, node=node, task=LISTS, done=done[node]) for node in numbers), *allowed),
+        parallel=bool(allowed),
+        atomic=bool(allowed),
         watch=tuple(detached.watch_task(node, LISTS) for node in numbers),
         timeout=_LISTS_SECONDS,
     )
 
 
-def upgrade_step(node: str, since: int) -> ActionStep:
-    """Return the step that upgrades a node's packages. The caller adds the gate that the node is ready."""
+def upgrade_step(
+    node: str, since: int, healthy: Sequence[Check] = (), *, stable_for: float = 0.0, expects: tuple[Expected, ...] = ()
+) -> ActionStep:
+    """Return the step that upgrades a node's packages. The caller adds the gate that the node is ready.
+
+    Without a reboot to follow, the cluster must then stay *healthy*, with the same membership.
+    """
     number = upgrade_number(since)
     return ActionStep(
         id=f"upgrade/{node}",
@@ -264,10 +273,13 @@ def upgrade_step(node: str, since: int) -> ActionStep:
             partial(_upgrade_succeeded, node=node, number=number),
             cluster_health.is_complete_or_standalone,
             partial(cluster_health.is_pmxcfs_writable, node=node),
+            *healthy,
         ),
+        steady=cluster_health.ring_ids if healthy else None,
+        stable_for=stable_for,
         watch=(detached.watch_task(node, UPGRADE),),
         timeout=_UPGRADE_SECONDS,
-        expects=expected_findings.upgrade(node),
+        expects=expects or expected_findings.upgrade(node),
         diagnosis=Diagnosis(partial(_partial_install_fix, node=node)),
     )
 

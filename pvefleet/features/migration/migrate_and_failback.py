@@ -25,7 +25,7 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
 from pvefleet.engine.reports.runs import Details, GuestMove
-from pvefleet.engine.steps import ActionStep, Step
+from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import STALL_SECONDS, migrations_from
 from pvefleet.facts.guests.tasks import GUEST_TASKS
@@ -65,7 +65,7 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests import owed
 from pvefleet.model.nodes.releases import release_of
 from pvefleet.model.runs import detached_tasks as detached
-from pvefleet.model.verdict import Check, first_unmet
+from pvefleet.model.verdict import Check, CheckWrapper, first_unmet
 
 _LIMITS = Limits(node=2)
 """How many guests leave a node at the same time. More would only share its network bandwidth."""
@@ -353,8 +353,14 @@ class _MigrationProcedure(Procedure[Premise]):
             return (partial(last_copy.no_last_copy_lost, removed=((guest.vmid, guest.target),), overwritten=True),)
         return (partial(run_loses_no_data, copy=job_place(guest)),)
 
-    def move_step(self, guest: Migration, target: str) -> ActionStep:
-        """Return the step that migrates a non-HA guest. *target* is the cluster's name of the target node."""
+    def move_step(
+        self, guest: Migration, target: str, judge: CheckWrapper | None = None, undo: ActionStep | None = None
+    ) -> ActionStep:
+        """Return the step that migrates a non-HA guest. *target* is the cluster's name of the target node.
+
+        A drain passes the *judge* of the result, and the *undo*. Its step without an undo is the way back.
+        """
+        is_way_back = judge is not None and undo is None
         place = PlacedGuest(guest.vmid, guest.type, guest.source)
         online = ["--online", "1", "--with-local-disks", "1"] if guest.type == "qemu" else ["--restart", "1"]
         if guest.type == "qemu" and guest.elsewhere:
@@ -369,8 +375,12 @@ class _MigrationProcedure(Procedure[Premise]):
             options += ("--targetstorage" if guest.type == "qemu" else "--target-storage", guest.target_storage)
         has_left = partial(gates.no_longer_owns, node=guest.source, vmids=(guest.vmid,))
         task_ended = partial(first_unmet, (has_left, partial(migration_succeeded, guest=guest, task=place.task)))
+        result = (
+            partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=promise_of(guest)),
+            partial(gates.arrived_on_target, guest=guest, runs=guest.running),
+        )
         return ActionStep(
-            id=f"move/{guest.vmid}",
+            id=f"{'home' if is_way_back else 'move'}/{guest.vmid}",
             title=f"migrate {TYPE_LABELS[guest.type]} {guest.vmid} from {guest.source} to {guest.target}",
             gate=(
                 partial(gates.is_quorate_and_owners_agree, node=guest.target),
@@ -384,16 +394,15 @@ class _MigrationProcedure(Procedure[Premise]):
             act=(place.migrate(target, *options, max_parallel=_LIMITS.node),),
             targets=(Target(guest.vmid, Access.INTERRUPTS if guest.type == "lxc" else Access.USES),),
             done=(has_left,),
-            settled=(
-                partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=promise_of(guest)),
-                partial(gates.arrived_on_target, guest=guest, runs=guest.running),
-            ),
+            settled=(partial(judge, checks=result),) if judge else result,
             timeout=max(STALL_SECONDS, 2.0 * guest.shutdown_timeout),
             transfers=migrations_from(guest.source, guest.vmid),
             watch=(watch_queue(guest.source),),
             diagnosis=migration_diagnosis((guest.vmid,), guest.target, self.storage_map),
             leftovers=partial(guest_repairs, promise=promise_of(guest)),
             expects=expected_findings.migration(guest.source),
+            on_resume=OnResume.REPORT if is_way_back else OnResume.REQUIRE,
+            revert=Revert.on_undo(undo) if undo else None,
         )
 
 

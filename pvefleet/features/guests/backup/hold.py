@@ -204,15 +204,27 @@ def release_step(
     )
 
 
-def _record_step(node: str, id: str, title: str, argv: tuple[str, ...], done: Check, files: str = RECORD) -> ActionStep:
+def _record_step(
+    node: str,
+    id: str,
+    title: str,
+    argv: tuple[str, ...],
+    done: Check,
+    files: str = RECORD,
+    *,
+    vmids: Sequence[int] = (),
+    on_resume: OnResume = OnResume.REQUIRE,
+) -> ActionStep:
     """Return a step that runs the hold program once. *files* names what the program updates."""
     return ActionStep(
         id=id,
         title=title,
         gate=(),
         act=(Command(node, argv, _COMMAND_TIMEOUT, note=f"update {files}"),),
+        targets=guest_targets(vmids),
         done=(done,),
         timeout=20.0,
+        on_resume=on_resume,
         atomic=True,
         cfs_locks=LOCKS,
     )
@@ -222,8 +234,9 @@ def discard_step(node: str, vmids: Sequence[int], *, gone: Sequence[int]) -> Act
     """Return the step that ends holds and puts back only the backup jobs. *gone* are the guests that were destroyed."""
     title = f"end the hold of {format_vmids(vmids)} and restore the backup jobs"
     argv = _argv("discard", " ".join(map(str, gone)), vmids)
-    step = _record_step(node, "holds", title, argv, partial(are_released, node=node, vmids=vmids), _JOBS_AND_RECORD)
-    return replace(step, gate=(partial(is_pmxcfs_writable, node=node),), targets=guest_targets(vmids))
+    done = partial(are_released, node=node, vmids=vmids)
+    step = _record_step(node, "holds", title, argv, done, _JOBS_AND_RECORD, vmids=vmids)
+    return step.with_gate(partial(is_pmxcfs_writable, node=node))
 
 
 def stand_ins_step(node: str, jobs: Sequence[str]) -> ActionStep:
@@ -244,7 +257,7 @@ def missing_options_step(node: str, options: Mapping[int, Sequence[str]]) -> Act
     title = f"record the missing options of {format_vmids(sorted(options))}"
     argv = _argv("missing-options", json.dumps(dict(options)), ())
     done = partial(_have_missing_options, node=node, vmids=tuple(options))
-    return replace(_record_step(node, "missing-options", title, argv, done), on_resume=OnResume.TRUST_JOURNAL)
+    return _record_step(node, "missing-options", title, argv, done, on_resume=OnResume.TRUST_JOURNAL)
 
 
 def _have_missing_options(cluster: Cluster, *, node: str, vmids: Sequence[int]) -> Verdict:

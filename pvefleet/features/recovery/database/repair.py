@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 
 from pvefleet.core.advice import NextStep, pvefleet_step, remark, suggest
@@ -240,12 +240,19 @@ class RepairDatabase(Procedure[RepairPremise]):
         # The old file would only stop a pmxcfs that was running, or that has the cluster's current database.
         can_undo = premise.method is not Method.PEERS and not premise.was_running
         done = partial(is_repaired, node=self.node, repair=self.repair_id)
-        step = self._swap_step(premise, "replace", title, (*uploads, *self._commands(order, note)), done)
+        act, intact = (*uploads, *self._commands(order, note)), partial(is_intact, node=self.node)
         revert = Revert.on_undo(self._undo_step(premise)) if can_undo else None
-        yield Lane((replace(step, settled=(partial(is_intact, node=self.node),), revert=revert),))
+        yield Lane((self._swap_step(premise, "replace", title, act, done, intact, revert=revert),))
 
     def _swap_step(
-        self, premise: RepairPremise, action: str, title: str, act: tuple[Command, ...], done: Check
+        self,
+        premise: RepairPremise,
+        action: str,
+        title: str,
+        act: tuple[Command, ...],
+        done: Check,
+        *settled: Check,
+        revert: Revert | None = None,
     ) -> ActionStep:
         """Return a step that swaps the database in either direction."""
         source = has_supplying_peer if premise.method is Method.PEERS else has_no_other_source
@@ -262,6 +269,8 @@ class RepairDatabase(Procedure[RepairPremise]):
                 (self.node,), prevents_all=premise.holds_guests, repairs_pmxcfs=True, assumed=premise.guests
             ),
             done=(done,),
+            settled=settled,
+            revert=revert,
             watch=(detached.watch_task(self.node, TASK),),
             timeout=_TASK_SECONDS,
             expects=expected_findings.service_restarts(self.node),
