@@ -1,4 +1,4 @@
-"""A restore numbers a guest's disks anew. If its node fails too, each old disk must return to its own option."""
+"""A restore renumbers a guest's disks. If its node fails too, each old disk must return to its own option."""
 
 from contextlib import contextmanager
 from unittest.mock import patch

@@ -114,7 +114,7 @@ class Departure:
     Attributes:
         at: the time of the failure; 0 if it is unknown.
         volumes: the IDs of the guest's local volumes there, unless a replication job keeps track of them.
-        disks: the volume ID of each disk option at that time. A restore numbers the disks anew.
+        disks: the volume ID of each disk option at that time. A restore renumbers the disks.
     """
 
     at: int
