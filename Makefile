@@ -45,10 +45,10 @@ test-all: setup $(if $(SHARD),,lint) ## run or continue all tests, which takes h
 	$(RUNNER) $(if $(SHARD),run $(SHARD),all)
 
 test-lowest: venv ## run the in-memory tests with the oldest supported libraries
-	$(RUNNER) run lowest lowest-alone
+	$(RUNNER) run lowest
 
 coverage: venv ## measure line and branch coverage in memory; for one package: TESTS=tests/features/failover
-	$(BIN)/pytest -m "not (lab or alone)" -n logical --dist worksteal --timeout 3600 --cov --cov-report term --cov-report html $(TESTS)
+	$(BIN)/pytest -m "not lab" -n logical --dist worksteal --timeout 3600 --cov --cov-report term --cov-report html $(TESTS)
 
 format: venv ## format the source code
 	$(BIN)/ruff check --fix .

@@ -13,13 +13,14 @@ from benchmarks.sampling import run_alternately
 
 _STOCK = "fab --list with an empty fabfile"
 _PVEFLEET = "fab --list"
+_TYPED = "fab cluster.join "
 _HEAVY = ("fabric", "paramiko", "jc")
 _FACTOR = 4
 """Startup is fast, so it is measured this many times more often than the other benchmarks."""
 
 
 def measure(plan: Plan) -> Results:
-    """Measure ``--list`` of ``fab`` and ``inv``."""
+    """Measure ``--list`` of ``fab`` and ``inv``, and the completion of a node name."""
     plan.report("fab --list, inv --list")
     with short_temp_directory() as name:
         empty = Path(name)
@@ -31,6 +32,7 @@ def measure(plan: Plan) -> Results:
             ),
             _PVEFLEET: Command("fab --list", [tool("fab"), "--list"]),
             "inv --list": Command("inv --list", [tool("inv"), "--list"]),
+            "completion": Command(f"fab --complete -- '{_TYPED}'", [tool("fab"), "--complete", "--", _TYPED]),
         }
         samples = run_alternately(commands, rounds=plan.rounds * _FACTOR, budget=plan.budget)
     rows = [Row(name, samples[name], command.command_line) for name, command in commands.items()]

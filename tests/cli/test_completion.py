@@ -9,9 +9,7 @@ import os
 import shutil
 import subprocess
 import sys
-import time
 from pathlib import Path
-from statistics import median
 
 import pytest
 from invoke.config import Config
@@ -192,17 +190,15 @@ def test_completion_script_gets_its_candidates_from_fab_in_bash_zsh_and_fish(
         assert (process.stdout, process.stderr) == (answer, "")
 
 
-@pytest.mark.alone
-def test_completion_takes_less_than_one_and_a_half_times_that_of_an_empty_fabfile(
-    environment: Environment, tmp_path: Path
-) -> None:
-    (tmp_path / "fabfile.py").touch()
-    durations: dict[Path, list[float]] = {tmp_path: [], ROOT: []}
-    for _ in range(10):
-        for directory, times in durations.items():
-            start = time.perf_counter()
-            argv = [FAB, "--complete", "--", "fab cluster.join "]
-            subprocess.run(argv, cwd=directory, env=dict(environment.variables), capture_output=True, check=True)
-            times.append(time.perf_counter() - start)
+@pytest.mark.slow
+def test_completion_imports_neither_the_model_nor_a_feature_nor_a_large_library(environment: Environment) -> None:
+    argv = [sys.executable, "-X", "importtime", FAB, "--complete", "--", "fab cluster.join "]
+    process = subprocess.run(
+        argv, cwd=ROOT, env=dict(environment.variables), capture_output=True, text=True, check=True
+    )
 
-    assert median(durations[ROOT]) < 1.5 * median(durations[tmp_path])
+    imported = {line.rpartition("|")[2].strip() for line in process.stderr.splitlines()}
+    assert "pve01" in process.stdout.split()
+    assert "pvefleet.cli.completion" in imported
+    layers = {f"pvefleet.{layer}" for layer in ("facts", "model", "engine", "features")}
+    assert imported.isdisjoint({*layers, "parsers", "rich", "jinja2", "jc", "markdown_it"})

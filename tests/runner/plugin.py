@@ -20,7 +20,7 @@ from tests.runner.results import head_commit
 from tests.runner.suites import SLOW_DIRECTORIES
 from tests.support import sweep_sampling
 
-_NOT_QUICK = frozenset({"lab", "slow", "sweep", "clocked", "alone"})
+_NOT_QUICK = frozenset({"lab", "slow", "sweep", "clocked"})
 _SLOW_PREFIXES = tuple(f"{directory}/" for directory in SLOW_DIRECTORIES)
 _NEEDS_ITS_FILE = ("chained", "mutations")
 """The markers of tests that depend on the tests before them in their file."""

@@ -116,13 +116,12 @@ QUICK = (
 )
 """The suites of ``make test``."""
 
-SLOW = Suite("slow", "not (quick or lab or clocked or alone)", shard_count=4, background=True, budget_seconds=60)
+SLOW = Suite("slow", "not (quick or lab or clocked)", shard_count=4, background=True, budget_seconds=60)
 """CI runs one shard. Without recorded durations, each shard has every fourth test, and so covers every subject."""
 
 EVERY_COMMIT = (
     _lab_suite("stories", "story", LABS, by_file=True, budget_seconds=90),
-    Suite("clocked", "clocked and not (lab or alone)", workers="4", budget_seconds=30),
-    Suite("alone", "alone and not lab", workers="0", exclusive=True, budget_seconds=30),
+    Suite("clocked", "clocked and not lab", workers="4", budget_seconds=30),
 )
 """The suites that CI always runs after ``make test``."""
 
@@ -140,14 +139,11 @@ ROTATING = (
         background=True,
         typical_seconds=10.0,
     ),
-    Suite(
-        "lowest", "not (lab or alone)", shard_count=8, options=_NOT_WITH_OLD_LIBRARIES, lowest=True, typical_seconds=0.2
-    ),
+    Suite("lowest", "not lab", shard_count=8, options=_NOT_WITH_OLD_LIBRARIES, lowest=True, typical_seconds=0.2),
 )
 """The suites of which CI runs one shard."""
 
 COMPLETE_ONLY = (
-    Suite("lowest-alone", "alone and not lab", "0", options=_NOT_WITH_OLD_LIBRARIES, exclusive=True, lowest=True),
     _lab_suite("zfs", "zfs", workers="0", shard_count=6, exclusive=True),
     _lab_suite("mutations", "mutations", workers="0", paths=("tests/system/test_mutations.py",)),
 )

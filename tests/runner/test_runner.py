@@ -85,7 +85,6 @@ def test_each_combination_of_pytest_markers_is_collected_by_the_expected_test_su
         "sweep": "slow sweeps lowest",
         "clocked": "clocked lowest",
         "clocked slow": "clocked lowest",
-        "alone": "alone lowest-alone",
         "lab": "lab",
         "lab slow": "lab",
         "lab clocked": "lab",

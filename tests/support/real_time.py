@@ -1,4 +1,4 @@
-"""A pytest plugin that removes real deadlines from every test without the marker ``lab``, ``clocked`` or ``alone``.
+"""A pytest plugin that removes real deadlines from every test without the marker ``lab`` or ``clocked``.
 
 A busy host can stall a process for longer than the product's timeouts. In these tests, therefore, ``timeout`` in shell
 scripts, local commands, the fan-out and ``wait_until`` do not expire, and the liveness probes refuse to start. A test
@@ -23,7 +23,7 @@ from pvefleet.transport.local import LocalNode
 from tests.support import waiting
 from tests.support.waiting import HANG_TIMEOUT_SECONDS, UNTIMED_PROGRAMS
 
-_MARKERS = ("lab", "clocked", "alone")
+_MARKERS = ("lab", "clocked")
 _NODE_PATH = "/usr/local/sbin:/usr/local/bin:"
 """The start of the PATH that the product's scripts set."""
 _TIMEOUT_CALL = re.compile(r"timeout [-\d$\"]")
