@@ -127,9 +127,8 @@ def decide_failover(
         return (all_start or (needed.onboot and not none_starts)) and not site_held_for(cluster, needed.vmid)
 
     ages = {guest.vmid: known_since(cluster, guest) for guest in inventory.guests if guest.node == options.lost}
-    backups, thin_copies = partial(_backups, cluster, options.lost), _thin_copies(cluster, movable, options.lost)
-    groups = {name: storage.get("vgname") or "" for name, storage in (storages or {}).items()}
-    terms = PlacementTerms(end, options.most_lost, starts, accepted, assumed, ages, backups, thin_copies, groups)
+    backups, old_copies = partial(_backups, cluster, options.lost), _old_copies(cluster, movable, options.lost)
+    terms = PlacementTerms(end, options.most_lost, starts, accepted, assumed, ages, backups, old_copies, storages or {})
     targets = tuple(node for node in candidate_nodes(cluster, options) if node.name not in unavailable)
     for place in targets:
         # HA chooses the targets of its own guests and spreads them, so assume an even share for each node.
@@ -147,12 +146,14 @@ def decide_failover(
     return Decision(going, tuple(guest for _, guest in sorted(not_moved.items())), placed.doubts)
 
 
-def _thin_copies(cluster: Cluster, guests: Sequence[Needs], lost: str) -> dict[int, Copy]:
-    """Return the best copy of each guest that cannot be replicated, and that an earlier rescue has moved."""
-    moved = {vmid for vmid, _ in departures(cluster)}
-    vmids = (guest.vmid for guest in guests if guest.node_bound and guest.vmid in moved)
-    best = {vmid: best_copy(copy for copy in spare_copies(cluster, vmid) if copy.node != lost) for vmid in vmids}
-    return {vmid: copy for vmid, copy in best.items() if copy and not copy.is_on_zfs}
+def _old_copies(cluster: Cluster, guests: Sequence[Needs], lost: str) -> dict[int, Copy]:
+    """Return the best copy of each guest that an earlier rescue has moved, if no replica could stand in for it."""
+    moved, found = {vmid for vmid, _ in departures(cluster)}, {}
+    for guest in (guest for guest in guests if guest.vmid in moved):
+        best = best_copy(copy for copy in spare_copies(cluster, guest.vmid) if copy.node != lost)
+        if best and best.attached_as and (guest.node_bound or not best.is_like_replica):
+            found[guest.vmid] = best
+    return found
 
 
 def _backups(cluster: Cluster, lost: str, vmid: int) -> list[Copy]:

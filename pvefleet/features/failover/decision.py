@@ -51,6 +51,7 @@ class Relocated:
         kept_from: for disks that the guest has written to, the datasets that have the data now. They are used as they
             are, after their state has been saved in the new *snapshot*.
         kept_volumes: the same for thin logical volumes, each as its storage, its path, and the path that has its data.
+        reattached: each disk option that gets its old volume back, with its present and its old volume ID.
         lacks_to_start: the guest would be started, but its new node lacks a device, file or key.
     """
 
@@ -78,12 +79,13 @@ class Relocated:
     needs_rollback: bool = False
     kept_from: tuple[str, ...] = ()
     kept_volumes: tuple[tuple[str, str, str], ...] = ()
+    reattached: tuple[tuple[str, str, str], ...] = ()
     lacks_to_start: bool = field(default=False, compare=False, metadata=NOT_STORED)
 
     @property
     def prepared_disks(self) -> tuple[str, ...]:
         """The datasets or logical volumes that are rolled back or saved before the guest moves."""
-        return self.disks if self.kept_from else (*self.back, *(path for _, path, _ in self.kept_volumes))
+        return tuple(self.kept_disks) or self.back
 
     @property
     def kept_disks(self) -> dict[str, str]:
@@ -102,7 +104,7 @@ class Relocated:
     def saved_as(self, disk: str) -> str:
         """Return the snapshot that saves a kept disk. That of a logical volume is named like a salvaged volume."""
         parent, _, name = disk.rpartition("/")
-        return f"{parent}/{self.snapshot}-{name}" if self.kept_volumes else f"{disk}@{self.snapshot}"
+        return f"{disk}@{self.snapshot}" if disk in self.disks else f"{parent}/{self.snapshot}-{name}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,8 +39,7 @@ from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.replication.steps import STEP_TIMEOUT
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.copies.copy import best_copy
-from pvefleet.model.copies.listing import spare_copies
+from pvefleet.model.copies.listing import best_replica
 from pvefleet.model.copies.zfs import copy_in_pool
 from pvefleet.model.guests.owed import departures
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target
@@ -111,7 +110,7 @@ def plan_replica_recovery(
     copies = {job.target for job in own_jobs} - {source, target.name}
     if unread := sorted(name for name in copies if pools.get(name) is None):
         return f"{unread[0]} could not be read and may have a newer replica"
-    best = best_copy(other for other in spare_copies(cluster, wanted.vmid) if other.node != source)
+    best = best_replica(cluster, wanted.vmid, except_on=source)
     if best and (best.time or 0) > copy.time and best.node != target.name:
         return f"{best.node} has a newer replica; use --to {best.node}"
     if copy.modified_datasets:
@@ -144,7 +143,7 @@ def plan_replica_recovery(
         rejected=(),
         risks=(Risk(REPLICA_OF_UNKNOWN_GUEST, doubt),) if doubt else (),
     )
-    going = starting_from(going, copy, stamp=copy.time)
+    going = starting_from(going, copy, stamp=copy.time, storages=view.storages.or_else({}))
     jobs = jobs_to_disable(cluster, (going,))
     importing = tuple(name for name in sorted(copies) if imports_into(cluster, name, (wanted.vmid,)))
     return ReplicaRecovery(with_rollback_after_import(cluster, going), source, jobs.stopped, jobs.held, importing)

@@ -4,8 +4,9 @@
 # seconds between rejoining and starting its guests, while the move follows the check immediately.
 #
 # $1            the node that must still be offline, or empty
-# $2...         five arguments for each guest: the source node, the target node, the path of the configuration below a
-#               node's directory, the suffix of the guest's task records, and its HA resource ID or an empty string
+# $2...         six arguments for each guest: the source node, the target node, the path of the configuration below a
+#               node's directory, the suffix of the guest's task records, its HA resource ID or an empty string, and
+#               "OPTION: VOLUME" for each disk that gets another volume
 # FOLDER        the directory of the task records
 # MOVE_SECONDS  the timeout of each move
 # REFUSED       the exit status if the node has rejoined before the first move
@@ -19,9 +20,18 @@ is_offline() {
   [ -z "$offline_node" ] ||
     timeout 5 grep -q "\"$offline_node\": *{ *\"id\": *[0-9]*, *\"online\": *0[ ,}]" ../.members
 }
-while [ $# -ge 5 ]; do
-  from=$1/$3 to=$2/$3 name=$4 sid=$5
-  shift 5
+# This comes before the move, so that the guest is never on its new node with the volumes of the other node.
+attach() {
+  [ -n "$disks" ] || return 0
+  timeout "$MOVE_SECONDS" awk -v disks="$disks" '
+    BEGIN { for (n = split(disks, word); n > 0; n -= 2) volume[word[n - 1]] = word[n] }
+    /^\[/ { is_section = 1 }
+    !is_section && ($1 in volume) { sub(/^[^,]*/, $1 " " volume[$1]) }
+    { print }' "$from" >"$from.tmp.$$" && mv -f "$from.tmp.$$" "$from"
+}
+while [ $# -ge 6 ]; do
+  from=$1/$3 to=$2/$3 name=$4 sid=$5 disks=$6
+  shift 6
   [ -e "$from" ] || continue
   # Skip a guest whose disks were not rolled back successfully.
   [ ! -e "$FOLDER/back-$name" ] || continue
@@ -39,7 +49,7 @@ while [ $# -ge 5 ]; do
     continue
   fi
   # mv -n also exits with 0 if it has moved nothing, so check the result.
-  output=$(timeout "$MOVE_SECONDS" mv -n "$from" "$to" 2>&1)
+  output=$({ attach && timeout "$MOVE_SECONDS" mv -n "$from" "$to"; } 2>&1)
   moved=yes
   [ ! -e "$to" ] || continue
   echo "could not move $from${output:+: $output}"

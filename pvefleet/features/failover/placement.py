@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, field, replace
 from functools import cache
 
+from parsers.storage_cfg import Storage
 from pvefleet.core.findings.failover import (
     BACKUP_IS_NEWER,
     DATA_LOSS_EXCEEDS_RPO,
@@ -27,7 +28,7 @@ from pvefleet.core.findings.failover import (
 )
 from pvefleet.core.formatting import span
 from pvefleet.features.failover.decision import Decision, NotMoved, Rejected, Relocated, Risk
-from pvefleet.features.failover.prepare_disks import starting_from
+from pvefleet.features.failover.prepare_disks import starting_from, zfs_disks_of
 from pvefleet.features.guests.needs import LOCKS_OF_DEAD_TASKS, ROLLBACK_LOCK, Needs
 from pvefleet.features.guests.placement.fit import Doubt, Fit, Need
 from pvefleet.features.guests.placement.node_fit import can_start
@@ -50,8 +51,7 @@ class PlacementTerms:
 
     The *assumed* guests are started although neither ``onboot`` nor a record says that they were running.
     *known_since* has the time at which each guest certainly existed. *backups* returns a guest's backups, whose listing
-    can take minutes. *thin_copies* has the best old copy of each guest on LVM-thin, and *groups* the volume group of
-    each such storage.
+    can take minutes. A guest in *old_copies* can start only from that copy.
     """
 
     end: LastWriteBounds
@@ -61,8 +61,8 @@ class PlacementTerms:
     assumed: Collection[int] = ()
     known_since: Mapping[int, int] = field(default_factory=dict)
     backups: Callable[[int], Iterable[Copy]] = lambda _vmid: ()
-    thin_copies: Mapping[int, Copy] = field(default_factory=dict)
-    groups: Mapping[str, str] = field(default_factory=dict)
+    old_copies: Mapping[int, Copy] = field(default_factory=dict)
+    storages: Mapping[str, Storage] = field(default_factory=dict)
 
 
 def place_guests(guests: Sequence[Needs], places: Sequence[TargetNode], terms: PlacementTerms) -> Decision:
@@ -100,14 +100,14 @@ class _Offer:
 def _place(
     guest: Needs, places: Sequence[TargetNode], terms: PlacementTerms, doubts: dict[int, list[Doubt]]
 ) -> Relocated | NotMoved:
-    if thin_copy := terms.thin_copies.get(guest.vmid):
-        guest = replace(guest, node_bound=())
+    if old_copy := terms.old_copies.get(guest.vmid):
+        guest = replace(guest, node_bound=(), disks=zfs_disks_of(old_copy, terms.storages))
     why = _why_unmovable(guest)
     if why:
         return NotMoved(guest.vmid, guest.type, guest.name, why, has_no_replica=why in guest.node_bound)
     needs_rollback = guest.lock == ROLLBACK_LOCK
     should_start = terms.starts(guest) and not needs_rollback
-    found, rejected = _offers(guest, places, start=should_start, now=terms.end.gone, only=thin_copy)
+    found, rejected = _offers(guest, places, start=should_start, now=terms.end.gone, only=old_copy)
     offers = [offer for offer in found if offer.place.allowed]
     for place in places:
         if guest.disks and place.pool is None and guest.vmid in place.replicas:
@@ -118,7 +118,7 @@ def _place(
     if not offers:
         rejected += [Rejected(offer.place.name, _EXCLUDED_BY_TO) for offer in found]
         why, has_no_replica = "no other node can run the guest", _has_no_replica(guest, places, now=terms.end.gone)
-        has_no_replica |= thin_copy is not None
+        has_no_replica |= old_copy is not None
         return NotMoved(guest.vmid, guest.type, guest.name, why, tuple(rejected), has_no_replica=has_no_replica)
     best = min(offers, key=lambda offer: offer.rank)
     rejected += [_passed_over(offer, best) for offer in found if offer is not best]
@@ -164,7 +164,7 @@ def _place(
         needs_rollback=needs_rollback,
         lacks_to_start=should_start and not start,
     )
-    return starting_from(relocated, best.copy, stamp=terms.end.gone, groups=terms.groups)
+    return starting_from(relocated, best.copy, stamp=terms.end.gone, storages=terms.storages)
 
 
 def _newer_backup_risks(guest: Needs, copy: Copy, terms: PlacementTerms) -> Iterator[Risk]:

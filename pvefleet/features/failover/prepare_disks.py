@@ -5,13 +5,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+from parsers.storage_cfg import Storage
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine import attempts
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.targets import Access, Target
 from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.failover.takeover_checks import rollback_record
-from pvefleet.model.copies.copy import Copy
+from pvefleet.model.copies.copy import Copy, is_dataset
+from pvefleet.model.copies.zfs import LocalDisk
+from pvefleet.model.replicas.volumes import dataset_of
 
 _SECONDS_PER_DISK = 60.0
 
@@ -33,21 +36,27 @@ _SCRIPT = shell_script(
 )
 
 
-def starting_from(guest: Relocated, copy: Copy, *, stamp: int, groups: Mapping[str, str] | None = None) -> Relocated:
-    """Return *guest* with the preparation that *copy* needs. *stamp* is the number in the name of a new snapshot.
+def zfs_disks_of(copy: Copy, storages: Mapping[str, Storage]) -> tuple[LocalDisk, ...]:
+    """Return the disks on ZFS that a guest has when it starts from its old disks."""
+    pairs = zip(copy.attached_as, copy.volumes, strict=True)
+    attached = (disk for disk, source in pairs if is_dataset(source))
+    return tuple(LocalDisk(key, dataset_of(volume, storages), volume=volume) for key, volume in attached)
 
-    A copy on LVM-thin needs *groups*, the volume group of each storage.
-    """
-    if groups and not copy.is_on_zfs:
-        volumes = []
-        for disk, source in zip(copy.attached_as, copy.volumes, strict=True):
-            storage, _, name = disk.partition(":")
-            group = f"/dev/{groups[storage]}"
-            volumes.append((storage, f"{group}/{name}", f"{group}/{source.partition(':')[2]}"))
-        # The snapshot is a salvaged copy, whose name has the time of its data. That very name may be taken.
-        return replace(guest, snapshot=f"salvage-{(copy.time or 0) + 1}", kept_volumes=tuple(volumes))
+
+def starting_from(guest: Relocated, copy: Copy, *, stamp: int, storages: Mapping[str, Storage]) -> Relocated:
+    """Return *guest* with the preparation that *copy* needs. *stamp* is the number in the name of a new snapshot."""
     if copy.has_own_writes:
-        return replace(guest, snapshot=f"salvage-{stamp}", kept_from=copy.volumes)
+        volumes = []
+        for (_, disk), source in zip(copy.attached_as, copy.volumes, strict=False):
+            if not is_dataset(source):
+                storage, _, name = disk.partition(":")
+                group = f"/dev/{storages[storage].get('vgname')}"
+                volumes.append((storage, f"{group}/{name}", f"{group}/{source.partition(':')[2]}"))
+        # On LVM, the snapshot is a salvaged copy, whose name has the time of its data. That very name may be taken.
+        snapshot = f"salvage-{(copy.time or 0) + 1 if volumes else stamp}"
+        datasets = tuple(filter(is_dataset, copy.volumes))
+        guest = replace(guest, snapshot=snapshot, reattached=copy.reattached)
+        return replace(guest, kept_from=datasets, kept_volumes=tuple(volumes))
     back = tuple(dict.fromkeys((*copy.newer_datasets, *copy.modified_datasets)))
     return replace(guest, snapshot=copy.snapshot, back=back, destroyed_snapshots=copy.newer_snapshots)
 
@@ -74,10 +83,11 @@ def prepare_command(guest: Relocated, key: str) -> Command:
         parent, _, name = disk.rpartition("/")
         source = guest.set_aside.get(source, source)
         arguments += (disk, source, f"{parent}/{aside}-{name}")
+        is_zfs = disk in guest.disks
         if source != disk:
-            shown.append(f"{'lvrename' if guest.kept_volumes else 'zfs rename'} {source} {disk}")
+            shown.append(f"{'zfs rename' if is_zfs else 'lvrename'} {source} {disk}")
         lvm = f"lvcreate -s -n {guest.snapshot}-{name} {disk}"
-        shown.append(lvm if guest.kept_volumes else f"zfs snapshot {guest.saved_as(disk)}")
+        shown.append(f"zfs snapshot {guest.saved_as(disk)}" if is_zfs else lvm)
     options = (str(guest.vmid), guest.ha, rollback_record(guest, key), "keep" if guest.kept_disks else "rollback")
     return Command(
         guest.target,

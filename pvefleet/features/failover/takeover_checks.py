@@ -187,14 +187,11 @@ def disks_rolled_back(cluster: Cluster, *, node: str, guests: Sequence[Relocated
     for guest in guests:
         if (known is not None and known.get(guest.vmid) != lost) or _failure(cluster, task_name("back", guest, key)):
             continue
-        if guest.kept_volumes:
-            saved = [(storage, guest.saved_as(path)) for storage, path, _ in guest.kept_volumes]
-            if not (verdict := check_paths(cluster, node, present=saved)).met:
-                return verdict
-            continue
-        pool = known_pool(cluster, node)
-        record = task_on(cluster, node=node, task=rollback_record(guest, key))
-        for name in guest.prepared_disks:
+        saved = [(storage, guest.saved_as(path)) for storage, path, _ in guest.kept_volumes]
+        if not (verdict := check_paths(cluster, node, present=saved)).met:
+            return verdict
+        for name in (name for name in guest.prepared_disks if name in guest.disks):
+            pool, record = known_pool(cluster, node), task_on(cluster, node=node, task=rollback_record(guest, key))
             if not _is_newest(pool, name, guest.snapshot):
                 return unmet(f"ZFS volume {name} on {node} does not end with snapshot {guest.snapshot}")
             if pool.datasets[name].written and (record is None or record.exit != 0):

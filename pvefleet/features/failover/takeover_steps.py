@@ -151,17 +151,15 @@ class Takeover:
             path = f"{CONFIG_DIRECTORIES[guest.type]}/{guest.vmid}.conf"
             direction = (self.pve_names[self.lost], self.pve_names[guest.target])
             direction = (direction[1], direction[0]) if back else direction
-            arguments += [
-                *direction,
-                path,
-                f"{guest.vmid}-{self.key}{'-home' if back else ''}",
-                "" if back else guest.ha,
-            ]
+            disks = [f"{key}: {present if back else old}" for key, present, old in guest.reattached]
+            name = f"{guest.vmid}-{self.key}{'-home' if back else ''}"
+            arguments += [*direction, path, name, "" if back else guest.ha, " ".join(disks)]
+            shown += [f"in {direction[0]}/{path}, set the volume of {disk}" for disk in disks]
             shown.append(f"mv -n {direction[0]}/{path} {direction[1]}/{path}")
         return Command(
             self.through,
             ("/bin/sh", "-c", _MOVE, "pvefleet-move", "" if back else self.pve_names[self.lost], *arguments),
-            _MOVE_SECONDS * (2 * len(guests) + 1),
+            _MOVE_SECONDS * (2 * len(guests) + 1 + sum(bool(guest.reattached) for guest in guests)),
             note=f"in /etc/pve/nodes: {'; '.join(shown)}",
             may_refuse=True,
         )

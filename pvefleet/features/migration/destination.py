@@ -52,8 +52,7 @@ from pvefleet.features.guests.steps.copy_estimate import estimate_copy
 from pvefleet.features.guests.steps.downtime import CopyEstimate
 from pvefleet.features.replication import run_checks
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.copies.copy import best_copy
-from pvefleet.model.copies.listing import spare_copies
+from pvefleet.model.copies.listing import best_replica
 from pvefleet.model.copies.old_volumes import old_volumes
 from pvefleet.model.guests import owed
 from pvefleet.model.guests.guest import Guest, GuestState
@@ -406,7 +405,7 @@ def _recovery_obstacles(
     wanted, unavailable = _needs(planned, guest), _unavailable(planned, guest, guest.node)
     cause = unavailable.explanation if unavailable else f"{guest.node} is missing volume {', '.join(missing)}"
     if planned.mode is not MigrationMode.SWITCHOVER:
-        best = best_copy(copy for copy in spare_copies(planned.cluster, guest.vmid) if copy.node != guest.node)
+        best = best_replica(planned.cluster, guest.vmid, except_on=guest.node)
         node = best.node if best else ""
         run = f"start the guest from its replica: {PROGRAM} guest.switchover --guests {guest.vmid} --to {node}"
         condition = "if the pool is permanently lost, " if unavailable else ""

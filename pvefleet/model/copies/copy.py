@@ -39,7 +39,10 @@ class Copy:
         unverified_datasets: the file systems of a replica that may have been modified, or only read or mounted.
         newer_snapshots: the snapshots after *snapshot* that an operator or another tool has taken.
         of_earlier_guest: the *problem* is that the copy belongs to an earlier guest with the same VMID.
-        attached_as: for a copy on LVM-thin, the ID that the guest's configuration has for each of the *volumes*.
+        attached_as: for the guest's own old disks, the option and the volume ID under which each of the *volumes* is
+            attached when the guest starts from them.
+        reattached: if a restore has put a disk on another storage since, each option that must get its old volume
+            back, with its present and its old volume ID.
     """
 
     problem: str = ""
@@ -57,7 +60,8 @@ class Copy:
     unverified_datasets: tuple[str, ...] = ()
     newer_snapshots: tuple[str, ...] = ()
     of_earlier_guest: bool = False
-    attached_as: tuple[str, ...] = ()
+    attached_as: tuple[tuple[str, str], ...] = ()
+    reattached: tuple[tuple[str, str, str], ...] = ()
 
     @property
     def has_own_writes(self) -> bool:
@@ -65,9 +69,9 @@ class Copy:
         return self.kind in (CopyKind.FORMER_OWNER, CopyKind.SALVAGED)
 
     @property
-    def is_on_zfs(self) -> bool:
-        """Whether the *volumes* are datasets. A volume ID begins with its storage and a colon, before any slash."""
-        return all(":" not in volume.partition("/")[0] for volume in self.volumes)
+    def is_like_replica(self) -> bool:
+        """Whether the *volumes* are datasets in the pools that the configuration names. Others need a failover."""
+        return not self.reattached and all(map(is_dataset, self.volumes))
 
     @property
     def rank(self) -> tuple[int, bool]:
@@ -88,8 +92,13 @@ _NOUNS = {
     CopyKind.BACKUP: "backup",
 }
 
-NOT_MATCHED = "the old disks cannot be matched with the guest's present disks, or are on another storage"
+NOT_MATCHED = "the old disks cannot be matched with the guest's present disks"
 NO_REPLICA = Copy("no replica of the guest's disks")
+
+
+def is_dataset(volume: str) -> bool:
+    """Tell a dataset from a volume ID, which begins with its storage and a colon, before any slash."""
+    return ":" not in volume.partition("/")[0]
 
 
 def best_copy(copies: Iterable[Copy]) -> Copy | None:

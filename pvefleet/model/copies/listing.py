@@ -6,7 +6,8 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from pvefleet.core.storage.types import Backend, backend_of
+from parsers.storage_cfg import Storage
+from pvefleet.core.storage.types import Backend, backend_of, is_local_zfs
 from pvefleet.facts.backup.backups import RestorePoint
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.owed_starts import OWED_STARTS
@@ -14,8 +15,8 @@ from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.copies.copy import NOT_MATCHED, Copy, CopyKind
-from pvefleet.model.copies.old_volumes import old_volumes, volume_name
+from pvefleet.model.copies.copy import NOT_MATCHED, Copy, CopyKind, best_copy
+from pvefleet.model.copies.old_volumes import old_volumes
 from pvefleet.model.copies.zfs import MAX_COUNTER, LocalDisk, copies_in_pool
 from pvefleet.model.guests import owed
 from pvefleet.model.guests.identity import creation_time
@@ -37,6 +38,21 @@ class _Disks:
     others: Mapping[str, str]
     """The volume ID of each local disk that is not on ZFS, by option."""
 
+    @property
+    def volumes(self) -> dict[str, str]:
+        return {**{disk.key: disk.volume for disk in self.disks}, **self.others}
+
+
+def _disks_of(vmid: int, created: int, volumes: Mapping[str, str], storages: Mapping[str, Storage]) -> _Disks:
+    disks, others = [], {}
+    for key, volume in volumes.items():
+        storage = storages.get(volume.partition(":")[0])
+        if storage and is_local_zfs(storage):
+            disks.append(LocalDisk(key, dataset_of(volume, storages), volume=volume))
+        else:
+            others[key] = volume
+    return _Disks(vmid, created, tuple(disks), others)
+
 
 def guest_copies(cluster: Cluster, vmid: int, backups: Iterable[RestorePoint] = ()) -> tuple[Copy, ...]:
     """Return the attached disks, and then the copies on the nodes and the *backups*, the best first."""
@@ -44,16 +60,10 @@ def guest_copies(cluster: Cluster, vmid: int, backups: Iterable[RestorePoint] = 
     conf, storages, owner = view.configs.get(vmid), view.storages.or_none, view.node_of(vmid)
     if conf is None or storages is None:
         return tuple(found)
-    volumes = [volume for volume in local_disks(conf, storages) if not volume.key.startswith("unused")]
-    on_zfs = (volume for volume in volumes if volume.replicable)
-    guest = _Disks(
-        vmid,
-        creation_time(conf),
-        tuple(LocalDisk(volume.key, dataset_of(volume.name, storages), volume=volume.name) for volume in on_zfs),
-        {volume.key: volume.name for volume in volumes if not volume.replicable},
-    )
+    volumes = {disk.key: disk.name for disk in local_disks(conf, storages) if not disk.key.startswith("unused")}
+    guest = _disks_of(vmid, creation_time(conf), volumes, storages)
     for node in cluster.inside_nodes:
-        found += _on_node(cluster, guest, node.name) if node.responded else ()
+        found += _on_node(cluster, guest, node.name, storages) if node.responded else ()
     pool = pool_of(cluster, owner) if guest.disks else None
     absent = (disk for disk in guest.disks if pool and disk.dataset not in pool.datasets)
     missing = tuple(disk.key for disk in absent if pool and not pool.unavailable((disk.dataset,)))
@@ -69,41 +79,75 @@ def spare_copies(cluster: Cluster, vmid: int) -> list[Copy]:
     return [copy for copy in guest_copies(cluster, vmid) if copy.kind is not CopyKind.ATTACHED]
 
 
+def best_replica(cluster: Cluster, vmid: int, *, except_on: str) -> Copy | None:
+    """Return the best copy that a guest can switch to while its node is running."""
+    return best_copy(copy for copy in spare_copies(cluster, vmid) if copy.is_like_replica and copy.node != except_on)
+
+
 def backup_copy(point: RestorePoint) -> Copy:
     """Return a backup as a copy."""
     problem = "" if point.is_usable else "its key is missing, or it has failed its verification"
     return Copy(problem, point.taken, CopyKind.BACKUP, volumes=(point.volid,))
 
 
-def _on_node(cluster: Cluster, guest: _Disks, node: str) -> Iterator[Copy]:
-    view, departure = cluster.replication, owed.departures(cluster).get((guest.vmid, node))
-    pool, job, owner = pool_of(cluster, node), job_to(view, guest.vmid, node), view.node_of(guest.vmid)
+def _on_node(cluster: Cluster, guest: _Disks, node: str, storages: Mapping[str, Storage]) -> list[Copy]:
+    departure = owed.departures(cluster).get((guest.vmid, node))
+    copies = _copies_of(cluster, guest, node, departure)
+    if departure is None or not departure.has_moved(guest.volumes):
+        return copies
+    volumes = {key: departure.disks.get(key, volume) for key, volume in guest.volumes.items()}
+    as_before = _copies_of(cluster, _disks_of(guest.vmid, guest.created, volumes, storages), node, departure)
+    changes = tuple((key, now, volumes[key]) for key, now in guest.volumes.items() if now != volumes[key])
+    old = [replace(copy, reattached=changes) for copy in as_before if copy.has_own_writes]
+    listed = {volume for copy in old for volume in copy.volumes}
+    return [*old, *(copy for copy in copies if listed.isdisjoint(copy.volumes))]
+
+
+def _copies_of(cluster: Cluster, guest: _Disks, node: str, departure: owed.Departure | None) -> list[Copy]:
+    """Return the copies of these disks on *node*. A guest's old disks on ZFS and on LVM-thin are one copy."""
+    on_zfs = list(_on_zfs(cluster, guest, node, departure)) if guest.disks else []
+    others = list(_beside_zfs(cluster, guest, node, departure)) if guest.others else []
+    if not (guest.disks and guest.others):
+        return [*others, *on_zfs]
+    found, first, second = [], best_copy(copy for copy in on_zfs if copy.has_own_writes), best_copy(others)
+    # An unfinished failover dates the disks that it has saved one second later.
+    if first and second and abs((first.time or 0) - (second.time or 0)) <= 1:
+        volumes, attached = first.volumes + second.volumes, first.attached_as + second.attached_as
+        found.append(replace(min(first, second, key=lambda copy: copy.rank), volumes=volumes, attached_as=attached))
+        on_zfs.remove(first)
+        others.remove(second)
+    zfs_keys, not_on_zfs = [disk.key for disk in guest.disks], f"disk {', '.join(guest.others)} is not on ZFS"
+    found += (replace(part, missing=(*part.missing, *zfs_keys), problem=part.problem or NOT_MATCHED) for part in others)
+    found += (replace(part, missing=(*part.missing, *guest.others), problem=not_on_zfs) for part in on_zfs)
+    return found
+
+
+def _on_zfs(cluster: Cluster, guest: _Disks, node: str, departure: owed.Departure | None) -> Iterator[Copy]:
+    view, pool = cluster.replication, pool_of(cluster, node)
+    job, owner = job_to(view, guest.vmid, node), view.node_of(guest.vmid)
     may_have_run = job is None or may_have_run_on(view, job, node)
-    if guest.others:
-        yield from _beside_zfs(cluster, guest, node, departure)
-    if pool is None or not guest.disks:
+    if pool is None:
         return
     for copy in copies_in_pool(guest, pool, now=view.clock, may_have_run=may_have_run, departure=departure):
         if not copy.volumes or (node == owner and copy.kind is not CopyKind.SALVAGED):
             continue
         if copy.kind is CopyKind.REPLICA:
             data = target_only_data(cluster, job.id if job else f"{guest.vmid}-0", source=owner, target=node)
-            copy = replace(copy, is_unique=Maybe.UNKNOWN if data is None else Maybe(bool(data)))
-        if others := tuple(guest.others):
-            copy = replace(copy, missing=(*copy.missing, *others), problem=f"disk {', '.join(others)} is not on ZFS")
-        yield copy
+            yield replace(copy, is_unique=Maybe.UNKNOWN if data is None else Maybe(bool(data)))
+        else:
+            yield replace(copy, attached_as=tuple((disk.key, disk.volume) for disk in guest.disks))
 
 
 def _beside_zfs(cluster: Cluster, guest: _Disks, node: str, departure: owed.Departure | None) -> Iterator[Copy]:
     """Yield the recorded old volumes on other storage than ZFS, and then the salvaged logical volumes, newest first."""
     old, volumes = old_volumes(cluster, guest.vmid, node), list(guest.others.values())
-    zfs_names = {disk.dataset.rpartition("/")[2] for disk in guest.disks}
+    used = dict.fromkeys(volume.partition(":")[0] for volume in volumes)
     salvaged: dict[int, list[str]] = {}
-    for storage in dict.fromkeys(volume.partition(":")[0] for volume in volumes):
+    for storage in used:
         for name in sorted(cluster.node(node).volumes_on(storage).or_else(())):
             if (match := _SALVAGED.match(name)) and int(match["vmid"]) == guest.vmid:
                 salvaged.setdefault(int(match["number"]), []).append(f"{storage}:{name}")
-    in_place = [volume for volume in (*old.to_salvage, *old.kept) if volume_name(volume) not in zfs_names]
+    in_place = [volume for volume in (*old.to_salvage, *old.kept) if volume.partition(":")[0] in used]
     failed_at = departure.at if departure else 0
     sets = [(CopyKind.SALVAGED, number, salvaged[number]) for number in sorted(salvaged, reverse=True)]
     if in_place:
@@ -114,8 +158,7 @@ def _beside_zfs(cluster: Cluster, guest: _Disks, node: str, departure: owed.Depa
         names = {_SALVAGE_PREFIX.sub(":", volume): volume for volume in present}
         # A later set comes from a failover, which has given the disks their present names.
         wanted = departure.old_volumes(guest.others) if departure and time == failed_at else volumes
-        absent = (key for key, volume in zip(guest.others, wanted or volumes, strict=True) if volume not in names)
-        missing = (*absent, *(disk.key for disk in guest.disks))
+        missing = tuple(key for key, volume in zip(guest.others, wanted or volumes, strict=True) if volume not in names)
         copy = Copy(kind=kind, node=node, volumes=tuple(present), missing=missing, is_unique=Maybe.YES)
         copy = replace(copy, time=time if time > MAX_COUNTER else None, is_recorded=is_recorded)
         if not is_recorded:
@@ -125,7 +168,9 @@ def _beside_zfs(cluster: Cluster, guest: _Disks, node: str, departure: owed.Depa
         elif not all(_is_thin(cluster, volume) for volume in volumes):
             yield replace(copy, problem="only disks on ZFS or LVM-thin can be saved in a snapshot")
         else:
-            yield replace(copy, volumes=tuple(names[volume] for volume in wanted), attached_as=tuple(volumes))
+            yield replace(
+                copy, volumes=tuple(names[volume] for volume in wanted), attached_as=tuple(guest.others.items())
+            )
 
 
 def _is_thin(cluster: Cluster, volume: str) -> bool:

@@ -130,9 +130,12 @@ class Departure:
         if not self.disks:
             # The records of releases up to 0.6.0 show only the order of the disks.
             return old if not self.volumes or [volume for volume in self.volumes if volume in old] == old else None
-        pairs = zip(old, volumes.values(), strict=True)
-        has_moved = any(before.partition(":")[0] != now.partition(":")[0] for before, now in pairs)
-        return None if has_moved or len(set(old)) < len(old) else old
+        return None if self.has_moved(volumes) or len(set(old)) < len(old) else old
+
+    def has_moved(self, volumes: Mapping[str, str]) -> bool:
+        """Check that one of the guest's present *volumes* is on another storage than it was on the node."""
+        pairs = ((self.disks.get(key, volume), volume) for key, volume in volumes.items())
+        return any(before.partition(":")[0] != now.partition(":")[0] for before, now in pairs)
 
 
 @cached_per_facts

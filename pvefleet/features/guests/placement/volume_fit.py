@@ -224,7 +224,7 @@ def _missing_volume(cluster: Cluster, guest: Guest, key: str, volume: str) -> Ob
 def recovery_from_copy(cluster: Cluster, guest: Guest) -> Fix:
     """Return the steps that give a guest without disks its best copy on ZFS; none if it has its disks or no copy."""
     copies = guest_copies(cluster, guest.vmid)
-    best = best_copy(copy for copy in copies[1:] if copy.is_on_zfs)
+    best = best_copy(copy for copy in copies[1:] if copy.is_like_replica)
     if best is None or best.time is None or not copies[0].missing:
         return ()
     age, compare = cluster.replication.clock - best.time, TaskCall("guest.backups", guest.vmid)

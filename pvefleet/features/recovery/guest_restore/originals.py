@@ -411,9 +411,10 @@ def newer_replica_finding(cluster: Cluster, backup: ChosenBackup, guest: Guest |
     message = f"{noun} of guest {backup.vmid} on {copy.node} is {lead} newer than the backup"
     if guest is None:
         return REPLICA_IS_NEWER.finding(subject, message, fix=_COPY_REPLICA_FIX, node=copy.node, lost="")
-    if copy.problem:
+    if copy.problem or not (guest.owner_down or copy.is_like_replica):
+        problem = copy.problem or "only a failover from a node that is down can attach these disks"
         fix: Fix = (manual_step(f"Restore the backup. The newer disks are kept on {copy.node}, so copy what you need"),)
-        return REPLICA_IS_NEWER.finding(subject, f"{message}, but cannot be started", [copy.problem], fix=fix)
+        return REPLICA_IS_NEWER.finding(subject, f"{message}, but cannot be started", [problem], fix=fix)
     fix = _FAILOVER_FIX if guest.owner_down else ()
     return REPLICA_IS_NEWER.finding(subject, message, fix=fix, node=copy.node, lost=guest.node)
 

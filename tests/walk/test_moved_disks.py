@@ -1,0 +1,103 @@
+"""A restore puts all disks of a VM on one storage. If its node fails too, the guest gets its old volumes back."""
+
+import re
+from contextlib import contextmanager
+from unittest.mock import patch
+
+import pytest
+
+from tests.support.in_memory.state.pools import DATA, Volume
+from tests.support.in_memory.state.storages import LOCAL_LVM
+from tests.walk.site import Guest, Site
+from tests.walk.test_renumbered_disks import assert_runs_on_old_disks, disks
+
+pytestmark = pytest.mark.slow
+
+ZFS, LVM = "local-zfs", "local-lvm"
+# The old volumes, and the storage of each disk after the restore.
+LAYOUTS = {
+    "zfs to lvm": ((f"{ZFS}:vm-100-disk-1", f"{ZFS}:vm-100-disk-0"), (LVM, LVM)),
+    "lvm to zfs": ((f"{LVM}:vm-100-disk-0",), (ZFS,)),
+    "both to zfs": ((f"{LVM}:vm-100-disk-0", f"{ZFS}:vm-100-disk-0"), (ZFS, ZFS)),
+    "both to lvm": ((f"{ZFS}:vm-100-disk-0", f"{LVM}:vm-100-disk-0"), (LVM, LVM)),
+    "both stay": ((f"{ZFS}:vm-100-disk-0", f"{LVM}:vm-100-disk-0"), (ZFS, LVM)),
+}
+
+
+def configure(world, volumes):
+    lines = (f"scsi{number}: {volume},discard=on,size=4G\n" for number, volume in enumerate(volumes))
+    world.shared.confs[world.place(100)] = "name: vm100\nmemory: 512\n" + "".join(lines)
+
+
+@contextmanager
+def after_second_failure(directory, layout, *, is_salvaged=False):
+    """Restore the guest of pve03, and let its new node fail after pve03 has returned. Provide the old disks."""
+    site, (volumes, storages) = Site(directory), LAYOUTS[layout]
+    world = site.model
+    world.storage_cfg += f"\nlvmthin: {LVM}\n\tcontent images,rootdir\n\tthinpool data\n\tvgname pve\n"
+    with site.running():
+        site.add(Guest(100, "backup"), "pve03")
+        for contents in world.storage_contents.values():
+            contents[LOCAL_LVM] = ()
+        first = world.pools.volumes["pve03"].pop(f"{DATA}/vm-100-disk-0")
+        for volume, content in zip(volumes, (first, Volume()), strict=False):
+            storage, _, name = volume.partition(":")
+            if storage == ZFS:
+                world.pools.volumes["pve03"][f"{DATA}/{name}"] = content
+            else:
+                world.plain_volumes["pve03", volume] = content
+                world.storage_contents["pve03"][LOCAL_LVM] += (name,)
+        configure(world, volumes)
+        site.back_up(100)
+        (volid,), targets = world.archives, iter(storages)
+        world.archives[volid] = re.sub(r"(?m)(?<=^scsi\d: )[\w-]+", lambda _: next(targets), world.archives[volid])
+        site.wait(100.0)
+        old = disks(site, "pve03")
+        site.die("pve03")
+        site.turn()
+        second = world.owner(100)
+        assert world.config(100).options["scsi0"].startswith(f"{storages[0]}:"), "\n".join(site.log)
+        site.come_back("pve03")
+        assert not is_salvaged or site.type("pvefleet guest.salvage pve03") == 0, site.screen_text
+        site.die(second)
+        yield site, second, old
+
+
+@pytest.mark.parametrize("is_salvaged", [False, True])
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_the_guest_starts_from_its_old_disks_on_their_storages(tmp_path, layout, is_salvaged):
+    with after_second_failure(tmp_path, layout, is_salvaged=is_salvaged) as (site, second, old):
+        site.turn()
+        assert_runs_on_old_disks(site, old)
+        assert site.model.config(100).options["scsi0"] == f"{LAYOUTS[layout][0][0]},discard=on,size=4G"
+        site.come_back(second)
+        assert (site.turn(), site.faults) == ("ok", []), "\n".join(site.log)
+
+
+def test_the_snapshots_in_the_configuration_keep_their_volumes(tmp_path):
+    with after_second_failure(tmp_path, "lvm to zfs") as (site, second, _):
+        confs, snapshot = site.model.shared.confs, f"\n[before]\nscsi0: {ZFS}:vm-100-disk-0,size=4G\nsnaptime: 1\n"
+        confs[site.model.place(100)] += snapshot
+        assert site.type(f"pvefleet guest.failover {second} --off {second}='plug pulled'") == 0, site.screen_text
+        assert site.model.shared.confs[site.model.place(100)].endswith(snapshot)
+
+
+@pytest.mark.parametrize("failing", ["awk", "mv -n"])
+@pytest.mark.parametrize("layout", ["zfs to lvm", "both to zfs"])
+def test_a_new_failover_completes_one_that_has_failed_around_the_new_configuration(tmp_path, layout, failing):
+    with after_second_failure(tmp_path, layout) as (site, second, old):
+        for key, volume in old.items():
+            volume.origin = f"old {key}"
+        run_script = site.stage.run_script
+
+        def fail_in_the_move(node, argv, text):
+            *broken, text = (part.replace(f'"$MOVE_SECONDS" {failing}', "5 false") for part in (*argv, text))
+            return run_script(node, broken, text)
+
+        with patch.object(site.stage, "run_script", fail_in_the_move):
+            assert site.type(f"pvefleet guest.failover {second} --off {second}='plug pulled'") != 0
+        assert site.model.owner(100) == second
+        site.turn()
+        assert list(site.model.nodes_running(100)) == ["pve03"], "\n".join(site.log)
+        # On LVM, the guest starts from the snapshot that the first failover has taken.
+        assert [volume.origin for volume in disks(site, "pve03").values()] == [f"old {key}" for key in old]
