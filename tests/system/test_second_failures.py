@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -158,3 +159,29 @@ def test_no_disk_is_forgotten_if_the_target_of_a_restore_dies_after_the_home_has
     assert [node for node in site.lab.names for _ in site.volumes(node, guest)] == [HOME]
     if guest is THIN:
         assert site.salvaged(HOME, guest) == guest.disks_with("saved", "unsaved"), "the snapshot of the failover"
+
+
+@pytest.mark.systemd
+def test_guest_returns_to_its_old_storage_if_the_target_of_a_restore_dies(systemd_site: Site) -> None:
+    site, restored = systemd_site, replace(THIN, storage="local-zfs")
+    site.add_backup_and_thin_storage()
+    site.create(HOME, THIN)
+    site.write("saved", THIN)
+    shell(site.lab, HOME, f"vzdump {THIN.vmid} --storage nas")
+    site.write("unsaved", THIN)
+    site.fail(HOME)
+    assert site.type(f"pvefleet guest.restore {THIN.vmid} --storage local-zfs --off {HOME}='plug pulled'") == 0
+    site.write("rescued", restored)
+    (target,) = site.running_on(THIN)
+    site.repair(HOME)
+    site.status_with(NODE_IS_BACK)
+
+    site.fail(target)
+    site.reach(lambda: [] if site.running_on(THIN) else ["the guest is down"])
+    site.write("later", THIN)
+    site.repair(target)
+    site.status_with(UNSALVAGED)
+    site.follow_to_ok()
+
+    assert site.problems([THIN], "saved", "unsaved", "later", on=HOME) == []
+    assert site.salvaged(target, restored) == THIN.disks_with("saved", "rescued")

@@ -23,6 +23,7 @@ is_offline() {
 # This comes before the move, so that the guest is never on its new node with the volumes of the other node.
 attach() {
   [ -n "$disks" ] || return 0
+  # shellcheck disable=SC2016 # The program is awk's.
   timeout "$MOVE_SECONDS" awk -v disks="$disks" '
     BEGIN { for (n = split(disks, word); n > 0; n -= 2) volume[word[n - 1]] = word[n] }
     /^\[/ { is_section = 1 }
