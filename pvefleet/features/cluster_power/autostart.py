@@ -14,13 +14,11 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.features.cluster_power.startup_order import ClusterGuest
-from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.ha.resource_steps import DISABLED, STOPPED
 from pvefleet.features.maintenance.guest_verdicts import OFF
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.guest import PROGRAMS, TYPE_LABELS, Guest, GuestState
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 _COMMAND_TIMEOUT = 30.0

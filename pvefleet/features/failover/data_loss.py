@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pvefleet.core.formatting import span
 from pvefleet.features.failover.decision import Relocated
 from pvefleet.features.guests.steps.downtime import data_loss_line, impact_line
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.model.guests.guest import TYPE_LABELS
 
 _INCONSISTENT = "disks may be inconsistent after an interrupted rollback"
 _HOUR, _DAY, _YEAR = 3600, 86400, 365 * 86400

@@ -26,7 +26,6 @@ from pvefleet.features.failover.prepare_disks import (
 )
 from pvefleet.features.failover.salvage_steps import set_aside_steps
 from pvefleet.features.failover.takeover_steps import disable_jobs_step, enable_jobs_step
-from pvefleet.features.guests.locks.removal import CONFIG_DIRECTORIES
 from pvefleet.features.guests.needs import Needs
 from pvefleet.features.guests.placement.target_node import TargetNode
 from pvefleet.features.guests.replicas.guest_age import known_since
@@ -41,6 +40,7 @@ from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.listing import best_replica
 from pvefleet.model.copies.zfs import copy_in_pool
+from pvefleet.model.guests.guest import CONFIG_DIRECTORIES
 from pvefleet.model.guests.owed import departures
 from pvefleet.model.replicas.jobs import ReplicationView, effective_target
 from pvefleet.model.replicas.target_only import Pool

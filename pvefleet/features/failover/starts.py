@@ -14,11 +14,10 @@ from pvefleet.features.guests.backup.other_site import site_held_for
 from pvefleet.features.guests.backup.restore_tests import is_test_guest
 from pvefleet.features.guests.needs import Needs
 from pvefleet.features.guests.steps.downtime import impact_line
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests import owed
-from pvefleet.model.guests.guest import GuestState
+from pvefleet.model.guests.guest import TYPE_LABELS, GuestState
 from pvefleet.model.guests.identity import REPLACING_HOLDER
 from pvefleet.model.guests.sampled_states import sampled_states
 from pvefleet.model.ha.state import is_wanted_by_ha

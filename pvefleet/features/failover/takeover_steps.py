@@ -28,7 +28,7 @@ from pvefleet.features.failover.prepare_disks import (
     preparation_title,
     prepare_command,
 )
-from pvefleet.features.guests.locks.removal import CONFIG_DIRECTORIES, unlock_command
+from pvefleet.features.guests.locks.removal import unlock_command
 from pvefleet.features.guests.placement.replica_fit import reenabling_loses_no_data
 from pvefleet.features.guests.replicas import jobs as replication_jobs
 from pvefleet.features.guests.steps import gates
@@ -37,6 +37,7 @@ from pvefleet.features.ha import release_guests
 from pvefleet.features.ha.release_guests import ResourceInError
 from pvefleet.features.replication.steps import COMMAND_TIMEOUT, STEP_TIMEOUT
 from pvefleet.model import cluster_health
+from pvefleet.model.guests.guest import CONFIG_DIRECTORIES
 from pvefleet.model.quorum import departure
 from pvefleet.model.quorum import expected_votes as expected
 from pvefleet.model.runs import detached_tasks as detached_rules

@@ -33,13 +33,12 @@ from pvefleet.features.guests.locks.kinds import HIBERNATED, unlock_advice
 from pvefleet.features.guests.placement.prerequisites import start_obstacles
 from pvefleet.features.guests.startup import startup_of
 from pvefleet.features.guests.steps import pending_imports
-from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.guests.steps.power_tasks import power_tasks
 from pvefleet.features.ha.resource_steps import STARTED
 from pvefleet.features.ha.stopped_services import why_lrm_cannot_act, why_no_crm_can_take_over
 from pvefleet.model.advice.common_cause import with_common_cause
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.guest import PROGRAMS, Guest, GuestState
 from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.guests.ownership import why_owners_are_unconfirmed
 from pvefleet.model.nodes.black_box import last_seen_guests

@@ -31,10 +31,9 @@ from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.observation import ProblemKind, Seen, polled
 from pvefleet.features.guests.locks.findings import lock_findings
-from pvefleet.features.guests.locks.removal import CONFIG_DIRECTORIES
 from pvefleet.features.guests.selector import Selection
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest, GuestInventory, GuestState
+from pvefleet.model.guests.guest import CONFIG_DIRECTORIES, Guest, GuestInventory, GuestState
 from pvefleet.model.membership import Membership
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.health import node_findings, unread_source_findings

@@ -38,13 +38,12 @@ from pvefleet.features.guests.locks.removal import unlock_command
 from pvefleet.features.guests.owed_steps import owe_starts_step
 from pvefleet.features.guests.selection import select_single_guest
 from pvefleet.features.guests.steps import guest_marks
-from pvefleet.features.guests.steps.guest_lanes import PROGRAMS, READS, PlacedGuest
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.features.guests.steps.guest_lanes import READS, PlacedGuest
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.evidence.checks import UNREACHABLE_BMC_CAUTION, needs_only_statement, needs_statement_for_bmc
 from pvefleet.model.guests import owed
-from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.guest import PROGRAMS, TYPE_LABELS, Guest
 from pvefleet.model.quorum.expected_votes import offline_nodes
 from pvefleet.model.verdict import MET, Verdict, unmet
 

@@ -19,7 +19,6 @@ from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.features.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
 from pvefleet.features.guests.steps import gates, start_stop
 from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.guests.steps.pending_imports import no_import_where_ha_starts
 from pvefleet.features.ha import crm_commands, resource_steps
 from pvefleet.features.ha.release_guests import requested_state
@@ -28,6 +27,7 @@ from pvefleet.features.maintenance.checks import passes_or_guest_left
 from pvefleet.features.maintenance.drain_plan import DrainPlan
 from pvefleet.features.maintenance.guest_verdicts import StoppedGuest
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests.guest import TYPE_LABELS
 from pvefleet.model.guests.ownership import unanimous_owners
 from pvefleet.model.verdict import MET, Check, Verdict, first_unmet, unmet
 

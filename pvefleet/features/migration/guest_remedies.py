@@ -16,7 +16,6 @@ from pvefleet.features.guests.placement.remedies import UNSPECIFIC, obstacle_rem
 from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.features.guests.placement.volume_fit import volume_obstacles
 from pvefleet.features.guests.steps.gates import format_vmids
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.ha.crm_commands import resource_accepts_commands
 from pvefleet.features.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.model.cluster import Cluster
@@ -44,7 +43,7 @@ def remedies(cluster: Cluster, blocked: Mapping[int, Mapping[str, Fit]]) -> Iter
             labels[remedy].append(f"guest {vmid}")
         else:
             for remedy in dict.fromkeys(_guest_remedies(cluster, guest, fits)):
-                labels[remedy].append(f"{TYPE_LABELS[guest.type]} {vmid}")
+                labels[remedy].append(guest.label)
     for remedy, names in labels.items():
         yield from with_values(remedy, guests=listed(names))
     if omitted:
@@ -55,7 +54,7 @@ def obstacle_fix(cluster: Cluster, guest: Guest, target: str, fit: Fit) -> Fix:
     """Return a finding's fix for the obstacles of a migration to *target*; empty unless each has a known remedy."""
     found = [remedy for obstacle in fit.obstacles for remedy in obstacle_remedies(cluster, guest, target, obstacle)]
     steps = () if UNSPECIFIC in found else tuple(step for remedy in dict.fromkeys(found) for step in remedy)
-    return with_values(steps, guests=f"{TYPE_LABELS[guest.type]} {guest.vmid}")
+    return with_values(steps, guests=guest.label)
 
 
 def migration_hint(cluster: Cluster, vmid: int, target: str, storage_map: StorageMap = SAME_STORAGES) -> Fix:

@@ -48,7 +48,6 @@ from pvefleet.features.guests.steps.copy_estimate import estimate_promised
 from pvefleet.features.guests.steps.diagnosis import migration_diagnosis
 from pvefleet.features.guests.steps.downtime import impact_line, migration_impact
 from pvefleet.features.guests.steps.guest_lanes import Limits, PlacedGuest
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.guests.steps.leftovers import guest_repairs
 from pvefleet.features.guests.steps.pending_imports import stale_import_findings, unread_import_findings
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
@@ -63,6 +62,7 @@ from pvefleet.features.replication.run import run_job_step, wait_for_runs_step
 from pvefleet.features.replication.steps import enable_step
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests import owed
+from pvefleet.model.guests.guest import TYPE_LABELS
 from pvefleet.model.nodes.releases import release_of
 from pvefleet.model.runs import detached_tasks as detached
 from pvefleet.model.verdict import Check, CheckWrapper, first_unmet

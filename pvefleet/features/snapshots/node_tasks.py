@@ -11,8 +11,9 @@ from collections.abc import Sequence
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine.commands import UNLIMITED, Command
 from pvefleet.facts.guests.replication import LOGS
-from pvefleet.features.guests.locks.removal import CONFIG_DIRECTORIES, UNLOCK_SCRIPT
-from pvefleet.features.guests.steps.guest_lanes import PROGRAMS, PlacedGuest
+from pvefleet.features.guests.locks.removal import UNLOCK_SCRIPT
+from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
+from pvefleet.model.guests.guest import CONFIG_DIRECTORIES, PROGRAMS
 
 _PMXCFS_TIMEOUT = 600
 """The timeout for /etc/pve to become writable. If quorum is lost for longer, the guest is reported with its lock."""

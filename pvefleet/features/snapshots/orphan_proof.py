@@ -8,7 +8,6 @@ from dataclasses import dataclass, replace
 
 from parsers.guest_conf import GuestSnapshot
 from pvefleet.core.storage.types import uses_volume_chain
-from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.guests.volume_users import (
     configs_are_complete,
@@ -20,7 +19,7 @@ from pvefleet.features.snapshots.naming import label_of
 from pvefleet.features.snapshots.report import Orphan, OrphanKind
 from pvefleet.model.advice.deletion import Deletion
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.guest import PROGRAMS, Guest
 from pvefleet.model.verdict import Verdict, unmet
 
 IN_VOLUME_CHAIN = "newer volumes of the chain may depend on the snapshot"

@@ -45,8 +45,7 @@ from pvefleet.features.guests.selection import select_single_guest
 from pvefleet.features.guests.sources.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.features.guests.steps import guest_marks, guest_state
 from pvefleet.features.guests.steps.diagnosis import guest_diagnosis
-from pvefleet.features.guests.steps.guest_lanes import PROGRAMS, READS, TASK_SECONDS, PlacedGuest
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.features.guests.steps.guest_lanes import READS, TASK_SECONDS, PlacedGuest
 from pvefleet.features.guests.steps.pending_imports import blocking_import_findings, with_import_gate
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.guests.steps.start_stop import hard_stop_step
@@ -78,7 +77,7 @@ from pvefleet.features.snapshots.sources.qemu_versions import QEMU_VERSIONS
 from pvefleet.features.snapshots.sources.zfs_references import ZFS_REFERENCES
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.guest import PROGRAMS, TYPE_LABELS, Guest, GuestState
 from pvefleet.model.runs import detached_tasks as tasks
 from pvefleet.model.verdict import MET, Check, Verdict, blocked, failed_permanently, unmet
 

@@ -28,8 +28,6 @@ from pvefleet.core.storage.operations import rollback_bytes, rolls_back_only_to_
 from pvefleet.core.storage.types import is_local_zfs
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.replicas.snapshot_disks import REPLICATION_PREFIX, jobs_of, pools_by_node, zfs_datasets
-from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.snapshots import references, volume_orphans
 from pvefleet.features.snapshots.delete_checks import unread_replica_finding, why_job_cannot_run
@@ -38,7 +36,7 @@ from pvefleet.features.snapshots.prerequisites import rollback_obstacles
 from pvefleet.features.snapshots.unread_storages import unread_volume_findings
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.guest import PROGRAMS, Guest, GuestState
 from pvefleet.model.replicas.volumes import bytes_of, first_volume, is_volume, split_properties
 
 _GIB = 2**30
@@ -121,7 +119,7 @@ def _newer_in_config(guest: Guest, snapshot: GuestSnapshot, storages: Mapping[st
 
 def rollback_findings(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Finding]:
     """Yield findings for what blocks the rollback and for what it destroys."""
-    subject, name = str(guest.vmid), f"{TYPE_LABELS[guest.type]} {guest.vmid}"
+    subject, name = str(guest.vmid), guest.label
     writable = cluster_health.is_pmxcfs_writable(cluster, node=guest.node)
     if not writable.met:
         message = f"the rollback would stop {name} and then fail: {writable.why}"
@@ -172,7 +170,7 @@ def rollback_findings(cluster: Cluster, guest: Guest, snapshot: GuestSnapshot) -
 
 def _unmanaged_finding(guest: Guest, snapshots: Sequence[str]) -> Finding:
     """Return the finding for newer *snapshots*, given as ``DATASET@NAME``, that are not in the configuration."""
-    name = f"{TYPE_LABELS[guest.type]} {guest.vmid}"
+    name = guest.label
     message = f"cannot roll back {name}: its disks have newer snapshots unknown to Proxmox VE"
     fix: Fix = ()
     if tools := tools_of_snapshots(snapshot.partition("@")[2] for snapshot in snapshots):
@@ -198,7 +196,7 @@ def _space_findings(
 
     The snapshots in *deleted_first* release their volumes before the rollback.
     """
-    storages, name = cluster.storages.value, f"{TYPE_LABELS[guest.type]} {guest.vmid}"
+    storages, name = cluster.storages.value, guest.label
     free = {listing.storage: listing.free_bytes for listing in cluster.node(guest.node).volume_listings.or_else(())}
     deleted = [other for other in guest.known_snapshots if other.name in deleted_first]
     for storage in storages.values():

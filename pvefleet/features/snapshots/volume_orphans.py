@@ -13,7 +13,6 @@ from pvefleet.core.storage.types import Backend, directory_of, is_shared, type_n
 from pvefleet.facts.demand import if_polled
 from pvefleet.facts.storage.volumes import StorageVolumes
 from pvefleet.features.guests.replicas.snapshot_disks import expected_snapshots
-from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.guests.storages import volumes_of
 from pvefleet.features.guests.volume_snapshots import DiskSnapshot, listed_places, listed_snapshots, ram_states
 from pvefleet.features.guests.volume_users import disk_name, search_command, users_of
@@ -21,7 +20,7 @@ from pvefleet.features.snapshots.orphan_proof import IN_VOLUME_CHAIN, Candidate,
 from pvefleet.features.snapshots.report import Orphan, OrphanKind
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.guest import PROGRAMS, Guest
 from pvefleet.model.replicas.volumes import first_volume, is_volume
 
 _FOREIGN_USER = "a host outside the cluster may use the shared storage {}"

@@ -28,16 +28,15 @@ from pvefleet.features.guests.backup.backups import (
 )
 from pvefleet.features.guests.placement.fit import Obstacle
 from pvefleet.features.guests.placement.prerequisites import backup_obstacles
-from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.reporting.fields import cluster_name
 from pvefleet.features.snapshots.listing import snapshot_origin
 from pvefleet.features.snapshots.report import SnapshotOrigin
-from pvefleet.features.status.guest_objectives import IsWaived, Violation, checked_guests, grouped_findings, guest_label
+from pvefleet.features.status.guest_objectives import IsWaived, Violation, checked_guests, grouped_findings
 from pvefleet.features.status.health_check import HealthCheck
 from pvefleet.features.status.sources.backup_keys import BACKUP_KEYS
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.guest import PROGRAMS, Guest
 from pvefleet.model.guests.identity import creation_time
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.replicas.volumes import replicated_volumes
@@ -90,7 +89,7 @@ class _Checks:
         for guest in guests:
             if guest.vmid in failures:
                 node_name, attempt = failures[guest.vmid]
-                what = guest_label(guest) if attempt.vmid else "backup task"
+                what = guest.label if attempt.vmid else "backup task"
                 target = f" to {attempt.storage}" if attempt.storage else ""
                 line = f"{what} on {node_name}{target}, {span(max(0, now - attempt.ended))} ago: {attempt.error}"
                 arguments = _vzdump(guest, attempt.storage)
@@ -125,7 +124,7 @@ class _Checks:
             else:
                 age = "no backup" if time.taken is None else f"the newest backup is {span(now - time.taken)} old"
                 arguments = _vzdump(guest, next((job.storage for job in jobs if job.storage), ""))
-                old.append(Violation(guest, (f"{guest_label(guest)}: {age}",), {"arguments": arguments}))
+                old.append(Violation(guest, (f"{guest.label}: {age}",), {"arguments": arguments}))
         kind = kinds.BACKUP_OLDER_THAN_RPO if rpo else kinds.BACKUP_OLD
         message = f"no backup of {{guests}} in the last {span(limit)}{' (backup_rpo_seconds)' if rpo else ''}"
         yield from grouped_findings(cluster, kind, message, old, self.is_waived)
@@ -145,7 +144,7 @@ class _Checks:
                 )
                 copied = {volume.name for volume in volumes if volume.replicable and not volume.excluded}
                 lines = [
-                    f"{guest_label(guest)}: {key} ({name})"
+                    f"{guest.label}: {key} ({name})"
                     for key, name in disks.items()
                     if name not in copied and not f"{name}/".startswith(_VOLATILE_PATHS)
                 ]
@@ -165,7 +164,7 @@ class _Checks:
             # The temporary snapshot of a running backup must not raise an alert.
             total = manual + origins.count(SnapshotOrigin.AUTOMATIC)
             if total > limit if limit else manual > _MANY_MANUAL_SNAPSHOTS or total > _MANY_SNAPSHOTS:
-                piled.append(Violation(guest, (f"{guest_label(guest)}: {count(total, 'snapshot')}, {manual} manual",)))
+                piled.append(Violation(guest, (f"{guest.label}: {count(total, 'snapshot')}, {manual} manual",)))
         if limit:
             kind, message = TOO_MANY_SNAPSHOTS, f"more than {count(limit, 'snapshot')} (max_snapshots) on {{guests}}"
         else:
@@ -189,7 +188,7 @@ def _lasting_failure(cluster: Cluster, guest: Guest, cause: Obstacle, error: str
     repeat = native_step("Then repeat the backup on {node}", "vzdump {arguments}", node="{node}")
     return kinds.REQUIRED_BACKUP_FAILED.finding(
         cluster_name(cluster) or "cluster",
-        f"the last backup of {guest_label(guest)} failed, and the next would fail too: {cause.why}",
+        f"the last backup of {guest.label} failed, and the next would fail too: {cause.why}",
         (error,),
         fix=(*cause.fix, repeat),
         affected=(guest.vmid,),

@@ -87,12 +87,7 @@ def grouped_findings(
         if len(evidence) > _MAX_EVIDENCE + 1:
             evidence[_MAX_EVIDENCE:] = [f"and {len(evidence) - _MAX_EVIDENCE} more"]
         vmids = [violation.guest.vmid for violation in group]
-        guests = guest_label(first) if len(group) == 1 else f"{count(len(group), 'guest')} ({listed(vmids)})"
+        guests = first.label if len(group) == 1 else f"{count(len(group), 'guest')} ({listed(vmids)})"
         values = {"vmid": first.vmid, "node": first.node, **group[0].fix}
         subject = cluster_name(cluster) or "cluster"
         yield kind.finding(subject, message.format(guests=guests), evidence, fix=(), affected=vmids, **values)
-
-
-def guest_label(guest: Guest) -> str:
-    """Return ``VM 100`` or ``CT 101``."""
-    return f"{'VM' if guest.type == 'qemu' else 'CT'} {guest.vmid}"

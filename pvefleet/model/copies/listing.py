@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from parsers.storage_cfg import Storage
@@ -54,12 +54,12 @@ def _disks_of(vmid: int, created: int, volumes: Mapping[str, str], storages: Map
     return _Disks(vmid, created, tuple(disks), others)
 
 
-def guest_copies(cluster: Cluster, vmid: int, backups: Iterable[RestorePoint] = ()) -> tuple[Copy, ...]:
-    """Return the attached disks, and then the copies on the nodes and the *backups*, the best first."""
-    view, found = cluster.replication, [backup_copy(point) for point in backups]
+def guest_copies(cluster: Cluster, vmid: int) -> tuple[Copy, ...]:
+    """Return the attached disks, and then the copies on the nodes, the best first. See also :func:`backup_copy`."""
+    view, found = cluster.replication, list[Copy]()
     conf, storages, owner = view.configs.get(vmid), view.storages.or_none, view.node_of(vmid)
     if conf is None or storages is None:
-        return tuple(found)
+        return ()
     volumes = {disk.key: disk.name for disk in local_disks(conf, storages) if not disk.key.startswith("unused")}
     guest = _disks_of(vmid, creation_time(conf), volumes, storages)
     for node in cluster.inside_nodes:

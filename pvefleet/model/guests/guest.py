@@ -12,6 +12,10 @@ from pvefleet.model.maybe import Maybe
 from pvefleet.model.nodes.standing import Standing
 from pvefleet.model.replicas.volumes import split_properties
 
+TYPE_LABELS = {"qemu": "VM", "lxc": "CT"}
+PROGRAMS = {"qemu": "qm", "lxc": "pct"}
+CONFIG_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
+
 
 def resource_id(kind: str, vmid: int) -> str:
     """Return the HA resource ID of a guest, such as ``vm:100``."""
@@ -71,6 +75,11 @@ class Guest:
     def known_name(self) -> str:
         """The guest's name for a message; empty if it has none, or if the name is unknown."""
         return self.name.or_else("")
+
+    @property
+    def label(self) -> str:
+        """The guest in a message: ``VM 100``."""
+        return f"{TYPE_LABELS[self.type]} {self.vmid}"
 
     @property
     def sid(self) -> str:

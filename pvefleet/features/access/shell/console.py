@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.task_call import TaskCall
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model.guests.guest import Guest, GuestState
 
 _SERIAL_PORTS = ("serial0", "serial1", "serial2", "serial3")
@@ -23,7 +22,7 @@ class Console:
 
 def console_of(guest: Guest) -> Console:
     """Return the guest's console. Raise Refused if it has none."""
-    vmid, label = str(guest.vmid), f"{TYPE_LABELS[guest.type]} {guest.vmid}"
+    vmid, label = str(guest.vmid), guest.label
     if guest.state is GuestState.STOPPED:
         raise Refused(f"{label} is not running", hint=pvefleet_step("start it", TaskCall("guest.start", vmid)))
     if guest.state is not GuestState.RUNNING or guest.conf is None:

@@ -10,7 +10,7 @@ from parsers import jcbridge
 from parsers.errors import ParseError
 from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.facts.single_source import section_of
-from pvefleet.facts.sources import Source
+from pvefleet.facts.sources import Source, values_by_label
 from pvefleet.features.diagnosis.sources.boot_files import SECONDS, exclusive
 
 
@@ -114,17 +114,6 @@ fi
 _KEYS = shell_script(__package__, "boot_keys.sh", EXCLUSIVE_ZFS=exclusive("boot-keys", "zfs"))
 
 
-def _labeled(name: str, text: str, *labels: str) -> dict[str, list[str]]:
-    """Return the rest of each line by its first word, which must be one of *labels*."""
-    by_label: dict[str, list[str]] = {label: [] for label in labels}
-    for line in text.splitlines():
-        label, _, rest = line.partition(" ")
-        if label not in by_label:
-            raise ParseError(name, "unexpected line", excerpt=line[:80])
-        by_label[label].append(rest)
-    return by_label
-
-
 def _dkms(text: str) -> tuple[DkmsModule, ...]:
     modules = []
     for line in text.splitlines():
@@ -139,7 +128,7 @@ def _dkms(text: str) -> tuple[DkmsModule, ...]:
 
 
 def _fstab(text: str) -> tuple[FstabEntry, ...]:
-    lines = _labeled("fstab", text, "entry", "device", "mounted", "missing")
+    lines = values_by_label("fstab", "unexpected line", ("entry", "device", "mounted", "missing"), text)
     devices = {_unescaped(device) for device in lines["device"]}
     entries = []
     for record in jcbridge.read("fstab", "\n".join(lines["entry"])) if lines["entry"] else ():
@@ -173,7 +162,7 @@ def _cycles(text: str) -> tuple[OrderingCycle, ...]:
 
 
 def _hostname(text: str) -> BootHostname:
-    lines = _labeled("hostname", text, "name", "hosts", "resolved", "cloud-init")
+    lines = values_by_label("hostname", "unexpected line", ("name", "hosts", "resolved", "cloud-init"), text)
     if len(lines["name"]) != 1:
         raise ParseError("hostname", "expected one host name", excerpt=text[:80])
     in_hosts, resolved = (
@@ -183,7 +172,7 @@ def _hostname(text: str) -> BootHostname:
 
 
 def _encryption_roots(text: str) -> Iterator[EncryptionRoot]:
-    lines = _labeled("zfs list", text, "key", "root", "unit", "hook")
+    lines = values_by_label("zfs list", "unexpected line", ("key", "root", "unit", "hook"), text)
     keys = {name: key for key, _, name in (line.partition(" ") for line in lines["key"])}
     above_root = [name for name in keys if any(f"{root}/".startswith(f"{name}/") for root in lines["root"])]
     for name, key in keys.items():

@@ -13,11 +13,9 @@ from pvefleet.features.guests.comparison import disks
 from pvefleet.features.guests.comparison.model import Comparison, Difference, GuestVolume
 from pvefleet.features.guests.comparison.staleness import awaits_verification, is_from_rebuild, newer_backup
 from pvefleet.features.guests.comparison.volumes import list_volumes, volume_key
-from pvefleet.features.guests.locks.removal import CONFIG_DIRECTORIES
 from pvefleet.features.guests.sources.archive_configs import ArchiveConfig
-from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.guest import CONFIG_DIRECTORIES, PROGRAMS, Guest
 
 NOT_DESTROYED = "Unless destroyed on purpose after the configuration backup"
 """The condition of a restore after a rebuild. A destroyed guest looks like a guest that has lost its disks."""

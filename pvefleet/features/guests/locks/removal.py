@@ -8,11 +8,10 @@ from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.facts.guests.configs import LIVE_TASKS
 from pvefleet.facts.guests.tasks import CONSOLE_TASKS
-from pvefleet.features.guests.steps.guest_lanes import PROGRAMS, PlacedGuest
+from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
+from pvefleet.model.guests.guest import CONFIG_DIRECTORIES, PROGRAMS
 
 _SECONDS = 30.0
-CONFIG_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
-"""The directory below ``/etc/pve/local`` that holds the configurations of each guest type."""
 
 UNLOCK_SCRIPT = shell_script(
     __package__,

@@ -20,10 +20,8 @@ from pvefleet.features.guests.placement.migration_volumes import volume_reasons
 from pvefleet.features.guests.placement.node_fit import migrating_guest
 from pvefleet.features.guests.placement.storage_fit import node_storages
 from pvefleet.features.guests.placement.target_node import target_node
-from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.guest import PROGRAMS, Guest
 
 _PORTABLE_CPU_TYPES = ("x86-64-v3", "x86-64-v2-AES", "x86-64-v2", "kvm64")
 _MAPPING_PATHS = {"directory": "dir"}
@@ -129,7 +127,7 @@ def with_remedy(cluster: Cluster, guest: Guest, target: str, obstacle: Obstacle)
     """Return *obstacle* with its remedy as its fix. The fix stays empty if no remedy is known."""
     found = (remedy for remedy in obstacle_remedies(cluster, guest, target, obstacle) if remedy != UNSPECIFIC)
     steps = tuple(step for remedy in found for step in remedy)
-    return replace(obstacle, fix=with_values(steps, guests=f"{TYPE_LABELS[guest.type]} {guest.vmid}"))
+    return replace(obstacle, fix=with_values(steps, guests=guest.label))
 
 
 def obstacle_remedies(cluster: Cluster, guest: Guest, target: str, obstacle: Obstacle) -> Iterator[Fix]:

@@ -28,7 +28,7 @@ from pvefleet.model.advice.deletion import Deletion
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.copy import best_copy
 from pvefleet.model.copies.listing import guest_copies
-from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.guest import CONFIG_DIRECTORIES, Guest, GuestState
 from pvefleet.model.replicas.jobs import JobPlace
 from pvefleet.model.replicas.target_only import pool_of, replicated_datasets
 from pvefleet.model.replicas.volumes import dataset_of, first_volume, is_volume
@@ -38,7 +38,6 @@ from pvefleet.model.verdict import MET, Verdict, unmet
 _DISK = re.compile(r"[^/:]+:(?:.*/)?(?:vm|base|subvol|basevol)-[0-9]+-(?!cloudinit)[^/]+")
 _BASE = re.compile(r"([^:]+:base(?:vol)?-([0-9]+)-[^/]+)/")
 _CLOUD_INIT_VOLUME = re.compile(r"[^/:]+:(?:vm-[0-9]+-cloudinit(?:\.\w+)?|[0-9]+/vm-[0-9]+-cloudinit\.\w+)")
-_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
 _RECENT_COPY_SECONDS = 86400
 
 
@@ -250,8 +249,8 @@ def _return_to(cluster: Cluster, guest: Guest, node: str) -> Fix:
         # A move of the file would reverse the job, which could then overwrite a newer replica.
         command = TaskCall("guest.switchover --guests", vmid, "--to", node)
         return (pvefleet_step(f"Recover the guest from its replica on {node}", command),)
-    names = cluster.names
-    old, new = (f"/etc/pve/nodes/{names.in_cluster(name)}/{_DIRECTORIES[guest.type]}/" for name in (guest.node, node))
+    names, directory = cluster.names, CONFIG_DIRECTORIES[guest.type]
+    old, new = (f"/etc/pve/nodes/{names.in_cluster(name)}/{directory}/" for name in (guest.node, node))
     text = f"move its configuration back, on {node}"
     move = native_step(text, join(("mv", "-n", f"{old}{vmid}.conf", new)), node=node, condition=condition)
     start = pvefleet_step("Then start the guest", TaskCall("guest.start", vmid))

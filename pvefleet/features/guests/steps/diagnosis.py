@@ -12,7 +12,6 @@ from pvefleet.engine.steps import Diagnosis
 from pvefleet.features.guests.placement import prerequisites
 from pvefleet.features.guests.placement.fit import Obstacle
 from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, StorageMap
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.replicas.jobs import JobPlace
@@ -76,7 +75,7 @@ def replication_diagnosis(place: JobPlace) -> Diagnosis:
 def _causes(cluster: Cluster, *, vmids: frozenset[int], obstacles: _Obstacles) -> Fix:
     guests = (guest for guest in cluster.guests if guest.vmid in vmids)
     causes = (
-        (remark(f"{TYPE_LABELS[guest.type]} {guest.vmid}: {obstacle.why}"), *obstacle.fix)
+        (remark(f"{guest.label}: {obstacle.why}"), *obstacle.fix)
         for guest in guests
         for obstacle in islice(obstacles(cluster, guest), 1)
     )

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from pvefleet.core.formatting import listed, size, span
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.model.guests.guest import TYPE_LABELS
 
 _EXACT_SECONDS = 600
 ASSUMED_RATE = 110 * 2**20

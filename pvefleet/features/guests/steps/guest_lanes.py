@@ -10,10 +10,9 @@ from pvefleet.engine.lanes import Lane, Use
 from pvefleet.engine.steps import Step
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.runs.detached import TASKS
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.guests.storages import shared_storages
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest, resource_id
+from pvefleet.model.guests.guest import PROGRAMS, TYPE_LABELS, Guest, resource_id
 
 READS = frozenset({GUEST_MARKS, TASKS})
 """The sections that the checks of such steps read. They are polled often, so the set is small."""
@@ -22,7 +21,6 @@ TASK_SECONDS = 4 * 3600.0
 BEGIN_SECONDS = 20.0
 _QUEUE_AHEAD = 100
 """How many tasks are queued on a node in advance, so that the next one starts without waiting for a poll."""
-PROGRAMS = {"qemu": "qm", "lxc": "pct"}
 
 
 @dataclass(frozen=True, slots=True)

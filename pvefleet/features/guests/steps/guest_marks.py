@@ -12,12 +12,11 @@ from pvefleet.facts.guests.tasks import CONSOLE_TASKS
 from pvefleet.model import cluster_health
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests.guest import TYPE_LABELS
 from pvefleet.model.guests.inventory import CLONE_LOCKS, CLONE_TASKS, held_by_backup
 from pvefleet.model.runs.detached_tasks import is_not_running, task_on
 from pvefleet.model.verdict import MET, Verdict, blocked, failed_permanently, unmet
 
-TYPE_LABELS = {"qemu": "VM", "lxc": "CT"}
-"""Proxmox VE's label for each guest type."""
 _INCOMPLETE_MESSAGES = {
     "prepare": "the snapshot was only partially created",
     "delete": "the snapshot was only partially deleted",

@@ -21,8 +21,9 @@ from pvefleet.facts.guests.configs import LIVE_TASKS
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.debug_start import debug_retry
 from pvefleet.features.guests.steps.diagnosis import start_diagnosis
-from pvefleet.features.guests.steps.guest_lanes import BEGIN_SECONDS, PROGRAMS, TASK_SECONDS, PlacedGuest
+from pvefleet.features.guests.steps.guest_lanes import BEGIN_SECONDS, TASK_SECONDS, PlacedGuest
 from pvefleet.features.guests.steps.pending_imports import no_import_pending
+from pvefleet.model.guests.guest import PROGRAMS
 from pvefleet.model.runs import detached_tasks
 from pvefleet.model.verdict import Check
 

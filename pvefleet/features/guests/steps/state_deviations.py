@@ -9,10 +9,9 @@ from enum import IntEnum
 from pvefleet.core.formatting import utc_time
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.guests.tasks import GuestTask
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest, GuestState, resource_id
+from pvefleet.model.guests.guest import TYPE_LABELS, Guest, GuestState, resource_id
 from pvefleet.model.ha.state import is_wanted_by_ha
 
 _HA_TRANSITIONS = frozenset({"migrate", "relocate", "request_start", "request_start_balance", "request_stop"})

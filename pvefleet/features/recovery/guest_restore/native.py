@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.features.recovery.guest_restore.placement import target_storage
+from pvefleet.model.guests.guest import PROGRAMS
 
 
 def native_commands(backup: ChosenBackup, vmid: int, storage: str) -> tuple[tuple[str, ...], tuple[str, ...]]:

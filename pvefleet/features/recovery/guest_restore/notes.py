@@ -20,7 +20,6 @@ from pvefleet.features.guests.backup.hold import KEEP_HA
 from pvefleet.features.guests.backup.other_site import site_held_for
 from pvefleet.features.guests.sources.archive_configs import DiskContent
 from pvefleet.features.guests.steps.gates import format_vmids
-from pvefleet.features.guests.steps.guest_lanes import PROGRAMS
 from pvefleet.features.guests.volume_users import search_command, volume_is_unreferenced
 from pvefleet.features.recovery.guest_restore.checks import has_damaged_archive
 from pvefleet.features.recovery.guest_restore.choice import ChosenBackup
@@ -30,6 +29,7 @@ from pvefleet.features.recovery.guest_restore.premise import Premise, RestoredGu
 from pvefleet.features.recovery.guest_restore.scripts import ASIDE, LEFTOVERS
 from pvefleet.model.advice.deletion import Deletion
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests.guest import PROGRAMS
 from pvefleet.model.runs.detached_tasks import task_on
 
 _BEFORE_START = ("verify", "hold", "aside", "restore")

@@ -32,7 +32,6 @@ from pvefleet.features.guests.comparison.staleness import awaits_verification, i
 from pvefleet.features.guests.needs import needs_from_config
 from pvefleet.features.guests.sources.archive_configs import DiskContent
 from pvefleet.features.guests.steps.gates import format_vmids, known_pool
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
 from pvefleet.features.recovery.guest_restore import checks
 from pvefleet.features.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.features.recovery.guest_restore.premise import OldVolume
@@ -42,7 +41,7 @@ from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.copy import Copy, best_copy
 from pvefleet.model.copies.listing import spare_copies
-from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.guest import TYPE_LABELS, Guest
 from pvefleet.model.guests.identity import guest_uid
 from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.guests.ownership import confirmed_owners

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from pvefleet.features.guests.backup.hold import HeldFor
 from pvefleet.features.guests.backup.other_site import SiteLink
 from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
-from pvefleet.features.guests.steps.guest_marks import TYPE_LABELS
+from pvefleet.model.guests.guest import TYPE_LABELS
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,6 @@ from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine.attempts import RECORD_FUNCTION
 from pvefleet.engine.commands import REFUSED, UNLIMITED, Command, Queued
 from pvefleet.facts.runs.detached import FOLDER
-from pvefleet.features.guests.locks.removal import CONFIG_DIRECTORIES
 from pvefleet.features.guests.sources.archive_configs import DiskContent
 from pvefleet.features.guests.steps.guest_lanes import BEGIN_SECONDS
 from pvefleet.features.recovery.guest_restore import progress
@@ -22,6 +21,7 @@ from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.features.recovery.guest_restore.placement import target_storage
 from pvefleet.features.recovery.guest_restore.premise import RestoredGuest
 from pvefleet.features.recovery.guest_restore.volume_listing import LIST_VOLUMES
+from pvefleet.model.guests.guest import CONFIG_DIRECTORIES
 
 ASIDE = "/etc/pve/pvefleet-replaced"
 """Has a directory for each restore, with the configurations and firewall rules of the guests that it replaced."""
