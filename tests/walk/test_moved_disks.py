@@ -101,3 +101,19 @@ def test_a_new_failover_completes_one_that_has_failed_around_the_new_configurati
         assert list(site.model.nodes_running(100)) == ["pve03"], "\n".join(site.log)
         # On LVM, the guest starts from the snapshot that the first failover has taken.
         assert [volume.origin for volume in disks(site, "pve03").values()] == [f"old {key}" for key in old]
+
+
+@pytest.mark.parametrize("command", ["zfs snapshot", "lvcreate"])
+def test_the_rescue_completes_if_the_home_fails_again_while_its_disks_are_saved(tmp_path, command):
+    with after_second_failure(tmp_path, "both to zfs", is_salvaged=True) as (site, second, old):
+        for key, volume in old.items():
+            volume.origin = f"old {key}"
+        cuts = [lambda: site.cut("pve03")]
+        site.stage.after(f"^{command} ", lambda _call: cuts and cuts.pop()())
+        assert site.type(f"pvefleet guest.failover {second} --off {second}='plug pulled'") != 0
+        site.come_back("pve03")
+        site.turn()
+        assert list(site.model.nodes_running(100)) == ["pve03"], "\n".join(site.log)
+        assert [volume.origin for volume in disks(site, "pve03").values()] == [f"old {key}" for key in old]
+        site.come_back(second)
+        assert (site.turn(), site.faults) == ("ok", []), "\n".join(site.log)
