@@ -8,8 +8,8 @@ import pytest
 
 from tests.support.in_memory.state.pools import DATA, Volume
 from tests.support.in_memory.state.storages import LOCAL_LVM
+from tests.support.old_disks import assert_runs_on_old_disks, disks
 from tests.walk.site import Guest, Site
-from tests.walk.test_renumbered_disks import assert_runs_on_old_disks, disks
 
 pytestmark = pytest.mark.slow
 

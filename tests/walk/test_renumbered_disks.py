@@ -7,21 +7,12 @@ import pytest
 
 from tests.support.in_memory.state.pools import DATA, Volume
 from tests.support.in_memory.state.storages import LOCAL_LVM
+from tests.support.old_disks import assert_runs_on_old_disks, disks
 from tests.walk.site import Guest, Site
 
 pytestmark = pytest.mark.slow
 
 LAYOUTS = {"swapped": {"scsi0": 1, "scsi1": 0}, "shifted": {"scsi0": 1, "scsi1": 2}, "alone": {"scsi0": 2}}
-
-
-def disks(site, node):
-    """Return the volume behind each disk option of the guest."""
-    options, world = site.model.config(100).options, site.model
-    volumes = {key: value.partition(",")[0] for key, value in options.items() if key.startswith("scsi")}
-    return {
-        key: world.plain_volumes.get((node, volume)) or world.pools.volumes[node][f"{DATA}/{volume.partition(':')[2]}"]
-        for key, volume in volumes.items()
-    }
 
 
 @contextmanager
@@ -50,11 +41,6 @@ def after_second_failure(directory, numbers, *, lvm, is_salvaged=False):
         assert not is_salvaged or site.type("pvefleet guest.salvage pve03") == 0
         site.die(second)
         yield site, second, old
-
-
-def assert_runs_on_old_disks(site, old):
-    assert list(site.model.nodes_running(100)) == ["pve03"], "\n".join(site.log)
-    assert {key: id(volume) for key, volume in disks(site, "pve03").items()} == {key: id(old[key]) for key in old}
 
 
 @pytest.mark.parametrize("is_salvaged", [False, True])
