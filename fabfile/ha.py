@@ -210,10 +210,10 @@ def migrate(c, guest, to):
 
       pvefleet ha.migrate 100 pve03
     """
-    from pvefleet.features.migration.command import target
+    from pvefleet.features.failover.command import listed_node
     from pvefleet.features.migration.ha_migrate import MigrateGuest
 
-    return MigrateGuest(guest, target(c.fleet, to))
+    return MigrateGuest(guest, listed_node(c.fleet, "", to))
 
 
 @fleet(procedure="migration.ha_migrate:RelocateGuest", positional=("guest", "to"), help=_MOVE)
@@ -227,10 +227,10 @@ def relocate(c, guest, to):
 
       pvefleet ha.relocate 100 pve03
     """
-    from pvefleet.features.migration.command import target
+    from pvefleet.features.failover.command import listed_node
     from pvefleet.features.migration.ha_migrate import RelocateGuest
 
-    return RelocateGuest(guest, target(c.fleet, to))
+    return RelocateGuest(guest, listed_node(c.fleet, "", to))
 
 
 _YES = "Do not ask for confirmation."

@@ -178,13 +178,9 @@ def _passphrase_provider(config: Any, environment: Environment) -> Callable[[Pat
     """Return a function that provides a private key's passphrase, from Fabric's settings or from a prompt."""
 
     def passphrase(path: Path) -> str | None:
-        given = config.connect_kwargs.get("passphrase")
-        if given is not None:
-            return str(given)
-        if not environment.interactive:
-            return None
-        from pvefleet.cli.views.prompt import ask_secret
+        from pvefleet.cli.views.prompt import ask_passphrase
 
-        return ask_secret(f"Passphrase for {path}: ")
+        given = config.connect_kwargs.get("passphrase")
+        return ask_passphrase(path, is_interactive=environment.interactive) if given is None else str(given)
 
     return passphrase

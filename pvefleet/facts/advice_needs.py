@@ -154,12 +154,13 @@ def _may_have_lost_a_guest_in_a_crash(facts: ClusterFacts) -> bool:
     return False
 
 
-def _has_a_replicated_guest_in_ha_error(facts: ClusterFacts) -> bool:
+def _has_a_guest_with_copies_in_ha_error(facts: ClusterFacts) -> bool:
     for node in facts.responding_nodes:
         files, jobs = node[HA].files.or_none, node[REPLICATION].jobs.or_none
         if files and jobs and (manager := files.manager.or_none):
             failed = {service.sid.partition(":")[2] for service in manager.services if service.state == "error"}
-            if any(str(job.guest) in failed for job in jobs.jobs):
+            rescued = owed.or_else({}) if (owed := node.get(OWED_STARTS)) else ()
+            if any(str(vmid) in failed for vmid in (*rescued, *(job.guest for job in jobs.jobs))):
                 return True
     return False
 
@@ -200,7 +201,7 @@ FIND_RECOVERED_GUESTS = AdviceNeed((HA_RECOVERIES, GUEST_CONFIGS, TASK_HISTORY),
 FIND_CRASHED_GUESTS = AdviceNeed(
     (BOOT_RECORDS, RUNNING_BEFORE_BOOT, GUEST_CONFIGS, TASK_HISTORY), _may_have_lost_a_guest_in_a_crash
 )
-FIND_COPY = AdviceNeed((GUEST_CONFIGS, ZFS), _has_a_replicated_guest_in_ha_error)
+FIND_COPY = AdviceNeed((GUEST_CONFIGS, ZFS, LOCAL_VOLUMES), _has_a_guest_with_copies_in_ha_error)
 FIND_RESCUE = AdviceNeed((OWED_STARTS, HA, GUESTS, *FIND_RECOVERED_GUESTS.sections), _has_a_disabled_job)
 RECONNECT_NODE = AdviceNeed((ISOLATION,))
 START_SERVICE = AdviceNeed((UNIT_JOURNALS,))

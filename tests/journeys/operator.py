@@ -29,7 +29,8 @@ _NATIVE_PROGRAMS = "qm|pct|pvesm|pvesr|pvecm|pvenode|ha-manager|vzdump|zfs|zpool
 _LAST_COMMAND = re.compile(rf"(?:^\s*|: )((?:pvefleet|fab|{_NATIVE_PROGRAMS}) \S.*)$")
 _NEXT_ON_NODE = re.compile(r"^next: (?:.*?, )?on ([a-z]+\d+): (\S.*)$")
 _NATIVE_CHANGE = re.compile(
-    r"^(vzdump|mv|dpkg --configure)\b|>|^\S+ (?!list|config|status|extractconfig|task)(?<!ls )(?<!cat )[a-z]+\b"
+    r"^(vzdump|mv|lvrename|dpkg --configure)\b|>"
+    r"|^\S+ (?!list|config|status|extractconfig|task)(?<!ls )(?<!cat )[a-z]+\b"
 )
 _NODE_NAME = re.compile(r"\bon ([a-z]+\d+)\b")
 _ANY_NODE = re.compile(r"\b[a-z]+\d+\b")

@@ -16,7 +16,7 @@ LAYOUTS = {"swapped": {"scsi0": 1, "scsi1": 0}, "shifted": {"scsi0": 1, "scsi1":
 
 
 @contextmanager
-def after_second_failure(directory, numbers, *, lvm, is_salvaged=False):
+def after_second_failure(directory, numbers, *, lvm, is_salvaged=False, before=lambda *_: None):
     """Restore the guest of pve03, and let its new node fail after pve03 has returned. Provide the old disks."""
     site, guest = Site(directory, lvm=lvm), Guest(100, "backup")
     with site.running():
@@ -39,6 +39,7 @@ def after_second_failure(directory, numbers, *, lvm, is_salvaged=False):
         assert world.config(100).options["scsi0"].startswith(f"{name}:vm-100-disk-0")
         site.come_back("pve03")
         assert not is_salvaged or site.type("pvefleet guest.salvage pve03") == 0
+        before(site, second)
         site.die(second)
         yield site, second, old
 
@@ -92,3 +93,19 @@ def test_a_new_failover_after_an_abort_does_not_swap_the_disks_again(tmp_path, l
         assert {key: volume.origin for key, volume in disks(site, "pve03").items()} == {
             key: f"old {key}" for key in old
         }
+
+
+@pytest.mark.parametrize("allowed", ["pve03", "pve02"])
+@pytest.mark.parametrize("lvm", [False, True])
+def test_a_guest_that_ha_has_recovered_without_disks_gets_its_salvaged_disks(tmp_path, lvm, allowed):
+    def manage(site, second):
+        site.stage.run(second, "ha-manager add vm:100")
+        site.model.node_affinity("keep-100", "vm:100", f"{second}:2,{allowed}", strict=True)
+        site.guests[100].is_ha = True
+        site.wait(60.0)
+
+    with after_second_failure(tmp_path, LAYOUTS["swapped"], lvm=lvm, is_salvaged=True, before=manage) as (site, _, old):
+        assert site.model.owner(100) == allowed
+        site.stage.run(allowed, "ha-manager rules remove keep-100")
+        site.turn()
+        assert_runs_on_old_disks(site, old)

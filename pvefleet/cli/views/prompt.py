@@ -6,6 +6,7 @@ import getpass
 import os
 import sys
 import textwrap
+from pathlib import Path
 
 from pvefleet.cli.views.live_line import note_prompt_answered
 from pvefleet.cli.views.local_time import with_local_times
@@ -61,6 +62,11 @@ def _answer() -> str:
 def ask_secret(question: str) -> str:
     """Ask for a secret without echoing it."""
     return getpass.getpass(one_line(question), stream=sys.stderr)
+
+
+def ask_passphrase(path: Path, *, is_interactive: bool) -> str | None:
+    """Ask for the passphrase of a private key, if there is a terminal."""
+    return ask_secret(f"Passphrase for {path}: ") if is_interactive else None
 
 
 def read_secret() -> str:

@@ -17,7 +17,8 @@ def new_paths(disk: str, storage: Storage, existing: Collection[str], time: int)
     Proxmox VE finds snapshots by name, and would delete them together with the next disk of that name.
     """
     names = (disk, *sorted(name for name in existing if name.startswith(f"snap_{disk}_")))
-    prefixes = (f"salvage-{number}-" for number in count(time))
+    # Once a snapshot has saved the disk under its present name, the time of the failure would stand for its old name.
+    prefixes = (f"salvage-{number}-" for number in count(time + (f"salvage-{time + 1}-{disk}" in existing)))
     prefix = next(prefix for prefix in prefixes if all(prefix + name not in existing for name in names))
     group = f"/dev/{storage.get('vgname')}"
     return {f"{group}/{name}": f"{group}/{prefix}{name}" for name in names}

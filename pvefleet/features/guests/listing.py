@@ -34,14 +34,13 @@ from pvefleet.features.guests.selector import (
 )
 from pvefleet.features.reporting.fields import common_fields
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest, GuestInventory, GuestState
+from pvefleet.model.guests.guest import Guest, GuestInventory, GuestState, memory_mib, whole_number
 from pvefleet.model.membership import Membership
 from pvefleet.model.nodes.black_box import last_seen_findings
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.nodes.outside_hosts import STANDING_DESCRIPTIONS
 
 _SEPARATORS = re.compile(r"[;,\s]+")
-_DEFAULT_MEMORY_MIB = 512
 """The default memory of a VM or container in Proxmox VE."""
 _RUNNING = {GuestState.RUNNING: True, GuestState.STOPPED: False}
 
@@ -203,7 +202,7 @@ def _row(cluster: Cluster, guest: Guest) -> ListedGuest:
         state=state,
         detail=detail,
         config_from=guest.config_from if conf else "",
-        memory_mib=memory_mib(conf) if conf else None,
+        memory_mib=(memory_mib(conf) or None) if conf else None,
         cores=_cores(guest.type, conf) if conf else None,
         tags=tags_of(conf) if conf else None,
         pool=guest.pool.or_none,
@@ -215,23 +214,8 @@ def _row(cluster: Cluster, guest: Guest) -> ListedGuest:
     )
 
 
-def memory_mib(conf: GuestConf) -> int | None:
-    """Return the memory in MiB. Since Proxmox VE 8.1, ``memory`` can also be a list with ``current=NUMBER``."""
-    text = conf.get("memory")
-    if text is None:
-        return _DEFAULT_MEMORY_MIB
-    parts = dict(part.partition("=")[::2] for part in text.split(","))
-    return _parse_int(parts.get("current", text))
-
-
 def _cores(kind: str, conf: GuestConf) -> int | None:
     """Return sockets times cores for a VM, or the core limit of a container (None if it is unlimited)."""
-    cores = conf.get("cores")
     if kind == "lxc":
-        return _parse_int(cores) if cores is not None else None
-    sockets, each = _parse_int(conf.get("sockets") or "1"), _parse_int(cores or "1")
-    return None if sockets is None or each is None else sockets * each
-
-
-def _parse_int(text: str) -> int | None:
-    return int(text) if text.isascii() and text.isdigit() and len(text) < 12 else None
+        return whole_number(conf.get("cores") or "") or None
+    return whole_number(conf.get("sockets") or "1") * whole_number(conf.get("cores") or "1") or None

@@ -17,11 +17,11 @@ from pvefleet.facts.guests.prerequisites import Version, pinned_version
 from pvefleet.features.guests.cpu_models import required_cpu_flags
 from pvefleet.features.guests.startup import Startup, parse_startup
 from pvefleet.model.copies.zfs import LocalDisk
+from pvefleet.model.guests.guest import memory_mib, whole_number
 from pvefleet.model.guests.identity import creation_time, registration_time
 from pvefleet.model.replicas.volumes import Volume, dataset_of, first_volume, is_excluded, split_properties, volume_of
 
 MIB = 2**20
-_DEFAULT_MEMORY = "512"
 _ON = frozenset({"1", "on", "yes", "true"})
 
 _ROLES = re.compile(
@@ -172,8 +172,8 @@ def needs_from_config(vmid: int, kind: str, conf: GuestConf, storages: Mapping[s
         vmid=vmid,
         type=kind,
         name=values.get("name" if is_vm else "hostname", ""),
-        memory=_memory(values.get("memory", _DEFAULT_MEMORY)) * MIB,
-        cpus=_parse_int(values.get("sockets", "1")) * _parse_int(values.get("cores", "1")) if is_vm else 0,
+        memory=memory_mib(values) * MIB,
+        cpus=whole_number(values.get("sockets", "1")) * whole_number(values.get("cores", "1")) if is_vm else 0,
         cpu_flags=required_cpu_flags(values.get("cpu", "").split(",")[0].removeprefix("cputype="))
         if is_vm
         else frozenset(),
@@ -236,17 +236,6 @@ def effective_options(conf: GuestConf) -> Options:
     pending = dict(conf.pending)
     replaced = {key.lstrip("!") for key in re.split(r"[,; ]+", pending.pop("delete", ""))} | pending.keys()
     return (*((key, value) for key, value in conf.options if key not in replaced), *pending.items())
-
-
-@lru_cache(maxsize=1024)
-def _memory(value: str) -> int:
-    """Return the memory in MiB. Since Proxmox VE 8.1, ``memory`` can also be a list with ``current=NUMBER``."""
-    first, properties = split_properties(value)
-    return _parse_int(properties.get("current", first.removeprefix("current=")))
-
-
-def _parse_int(text: str) -> int:
-    return int(text) if text.isascii() and text.isdigit() and len(text) < 12 else 0
 
 
 def _storage(disk: str) -> Iterator[str]:

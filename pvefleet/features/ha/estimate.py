@@ -8,13 +8,12 @@ from dataclasses import dataclass, replace
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import RULE_MOVES_GUEST_TO_UNFIT_NODE
 from pvefleet.engine.reports.runs import GuestMove
-from pvefleet.features.guests.listing import memory_mib
 from pvefleet.features.guests.needs import MIB
 from pvefleet.features.guests.placement.fit import Fit, doubt_findings
 from pvefleet.features.guests.placement.node_fit import can_migrate, can_recover
 from pvefleet.features.ha.forecast import OutcomeKind, PredictedOutcome, simulate_crm
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.guest import Guest, GuestState, memory_mib
 from pvefleet.model.ha.node_selection import Capacity, NodeLoads, placement_constraints
 from pvefleet.model.ha.state import HaModel
 from pvefleet.model.nodes.releases import CRM_COUNTS_ALL_GUESTS_SINCE, release_of
@@ -72,7 +71,7 @@ def guest_size(guest: Guest) -> Capacity:
     conf = guest.conf
     if conf is None:
         return Capacity(1, 512 * MIB)
-    memory = (memory_mib(conf) or 0) * MIB
+    memory = memory_mib(conf) * MIB
     if guest.type == "lxc":
         return Capacity(_number(conf.get("cpulimit")) or _number(conf.get("cores")), memory)
     cores = (_number(conf.get("sockets")) or 1) * (_number(conf.get("cores")) or 1)

@@ -29,8 +29,3 @@ def failback(fleet: Fleet, *, to: str, guests: str, discard: bool) -> Failback |
     """Return the procedure of ``guest.failback``."""
     procedure = build_migration(fleet, Failback, to=to, guests=guests)
     return DiscardFailback(procedure.to, guests) if discard else procedure
-
-
-def target(fleet: Fleet, name: str) -> str:
-    """Return the hosts.toml name of the target node."""
-    return listed_node(fleet, "", name)

@@ -14,7 +14,7 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.features.failover.decide import why_left_to_ha
 from pvefleet.features.failover.decision import NotMoved
 from pvefleet.features.failover.from_replica import ReplicaRecovery
-from pvefleet.features.guests.listing import memory_mib, selected_vmids
+from pvefleet.features.guests.listing import selected_vmids
 from pvefleet.features.guests.placement.fit import Doubt, Fit
 from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.features.guests.rescue import moved_guests
@@ -25,7 +25,7 @@ from pvefleet.features.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.features.migration.destination import Destination, Migration, MigrationMode
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.guest import Guest, memory_mib
 from pvefleet.model.verdict import first_unmet
 
 
@@ -176,7 +176,7 @@ def _place_by_ha_rules(
 
 def largest_first(guests: Iterable[Guest]) -> list[Guest]:
     """Sort guests by descending memory, so that small guests fill the capacity that large ones leave."""
-    return sorted(guests, key=lambda guest: -(memory_mib(guest.conf) or 0) if guest.conf else 0)
+    return sorted(guests, key=lambda guest: -memory_mib(guest.conf) if guest.conf else 0)
 
 
 def place_guest(guest: Guest, nodes: Iterable[Destination], *, by_ha: bool = False) -> Placement:

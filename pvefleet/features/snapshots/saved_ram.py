@@ -9,10 +9,9 @@ from parsers.storage_cfg import Storage
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.snapshots import SAVED_RAM_BREAKS_REPLICATION
 from pvefleet.core.storage.types import is_local_zfs, is_shared
-from pvefleet.features.guests.listing import memory_mib
 from pvefleet.features.guests.storages import RamStates, storages_of
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.guests.guest import Guest, GuestState
+from pvefleet.model.guests.guest import Guest, GuestState, memory_mib
 
 _MIB = 2**20
 _EXTRA_MIB = 500
@@ -45,7 +44,7 @@ def saved_memory(cluster: Cluster, guests: Iterable[Guest]) -> RamStates:
     """Return the storage and the volume size for each of *guests* whose RAM can be saved."""
     storages = cluster.storages.value
     return {
-        guest.vmid: (storage_of_memory(guest.conf, storages), (2 * (memory_mib(guest.conf) or 0) + _EXTRA_MIB) * _MIB)
+        guest.vmid: (storage_of_memory(guest.conf, storages), (2 * memory_mib(guest.conf) + _EXTRA_MIB) * _MIB)
         for guest in guests
         if guest.conf and can_save_ram(guest)
     }

@@ -16,7 +16,7 @@ from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.copy import NOT_MATCHED, Copy, CopyKind, best_copy
-from pvefleet.model.copies.old_volumes import old_volumes
+from pvefleet.model.copies.old_volumes import has_volume, old_volumes
 from pvefleet.model.copies.zfs import MAX_COUNTER, LocalDisk, copies_in_pool
 from pvefleet.model.guests import owed
 from pvefleet.model.guests.identity import creation_time
@@ -62,11 +62,15 @@ def guest_copies(cluster: Cluster, vmid: int) -> tuple[Copy, ...]:
         return ()
     volumes = {disk.key: disk.name for disk in local_disks(conf, storages) if not disk.key.startswith("unused")}
     guest = _disks_of(vmid, creation_time(conf), volumes, storages)
-    for node in cluster.inside_nodes:
-        found += _on_node(cluster, guest, node.name, storages) if node.responded else ()
     pool = pool_of(cluster, owner) if guest.disks else None
     absent = (disk for disk in guest.disks if pool and disk.dataset not in pool.datasets)
     missing = tuple(disk.key for disk in absent if pool and not pool.unavailable((disk.dataset,)))
+    if cluster.responding_node(owner):
+        missing += tuple(key for key, volume in guest.others.items() if has_volume(cluster, owner, volume) is False)
+    # HA can return a guest to a former owner that has its disks only under other names.
+    departures = owed.all_departures(cluster) if missing else owed.departures(cluster)
+    for node in (node.name for node in cluster.inside_nodes if node.responded):
+        found += _on_node(cluster, guest, node, departures.get((vmid, node)))
     problem = f"disk {', '.join(missing)} is missing" if missing else ""
     if volumes and not cluster.responding_node(owner):
         problem = f"{owner} is unreachable"
@@ -90,9 +94,8 @@ def backup_copy(point: RestorePoint) -> Copy:
     return Copy(problem, point.taken, CopyKind.BACKUP, volumes=(point.volid,))
 
 
-def _on_node(cluster: Cluster, guest: _Disks, node: str, storages: Mapping[str, Storage]) -> list[Copy]:
-    departure = owed.departures(cluster).get((guest.vmid, node))
-    copies = _copies_of(cluster, guest, node, departure)
+def _on_node(cluster: Cluster, guest: _Disks, node: str, departure: owed.Departure | None) -> list[Copy]:
+    copies, storages = _copies_of(cluster, guest, node, departure), cluster.replication.storages.value
     if departure is None or not departure.has_moved(guest.volumes):
         return copies
     volumes = {key: departure.disks.get(key, volume) for key, volume in guest.volumes.items()}

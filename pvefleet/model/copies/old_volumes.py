@@ -74,6 +74,15 @@ def volume_name(volume: str) -> str:
     return base_name(volume.partition(":")[2])
 
 
+def has_volume(cluster: Cluster, node: str, volume: str) -> bool | None:
+    """Return whether *node* has a local volume; None if that is unknown."""
+    name = volume.partition(":")[0]
+    storage = cluster.storages.or_else({}).get(name)
+    if storage and storage.nodes and cluster.names.in_cluster(node) not in storage.nodes:
+        return False
+    return cluster.node(node).volumes_on(name).map(lambda names: volume_name(volume) in names).or_none
+
+
 def old_volumes(cluster: Cluster, vmid: int, node: str) -> OldVolumes:
     """Return what the restored guest has left on *node*. That is nothing for any other guest or node."""
     if not (recorded := owed.left_volumes(cluster, vmid, node)):
@@ -115,9 +124,7 @@ def _candidates(
 def _exists(cluster: Cluster, node: str, volume: str, storage: Storage) -> bool | None:
     """Return None if that is unknown. A dataset is looked up in the listing that the salvage of replicas uses."""
     if not is_local_zfs(storage):
-        if storage.nodes and cluster.names.in_cluster(node) not in storage.nodes:
-            return False
-        return cluster.node(node).volumes_on(storage.id).map(lambda names: volume_name(volume) in names).or_none
+        return has_volume(cluster, node, volume)
     pool, dataset = pool_of(cluster, node), dataset_of(volume, {storage.id: storage})
     return None if pool is None or pool.unavailable((dataset,)) else dataset in pool.datasets
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -15,6 +16,17 @@ from pvefleet.model.replicas.volumes import split_properties
 TYPE_LABELS = {"qemu": "VM", "lxc": "CT"}
 PROGRAMS = {"qemu": "qm", "lxc": "pct"}
 CONFIG_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
+
+
+def memory_mib(conf: GuestConf | Mapping[str, str]) -> int:
+    """Return the memory in MiB; 0 if it is invalid. Since Proxmox VE 8.1, it can be a list with ``current=NUMBER``."""
+    first, properties = split_properties(conf.get("memory") or "512")
+    return whole_number(properties.get("current", first.removeprefix("current=")))
+
+
+def whole_number(text: str) -> int:
+    """Return the value of a numeric option; 0 if it is invalid."""
+    return int(text) if text.isascii() and text.isdigit() and len(text) < 12 else 0
 
 
 def resource_id(kind: str, vmid: int) -> str:

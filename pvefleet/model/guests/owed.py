@@ -141,12 +141,19 @@ class Departure:
 @cached_per_facts
 def departures(cluster: Cluster) -> Mapping[tuple[int, str], Departure]:
     """Return the failed nodes that each guest has left in its rescue, by VMID and node, even after a migration."""
+    found = all_departures(cluster).items()
+    return {key: left for key, left in found if key[1] != with_advice_facts(cluster).reported_owner(key[0])}
+
+
+@cached_per_facts
+def all_departures(cluster: Cluster) -> Mapping[tuple[int, str], Departure]:
+    """Return the :func:`departures`, and those from the nodes that own the guests again."""
     found = {}
     for entry in _entries(cluster).values():
         legacy = {entry.home: 0} if entry.is_restored or entry.home != entry.target else {}
         for node, time in (legacy | dict(entry.left_at)).items():
             name = cluster.names.inventory_names.get(node)
-            if name and name != with_advice_facts(cluster).reported_owner(entry.vmid) and not _is_gone(cluster, entry):
+            if name and not _is_gone(cluster, entry):
                 found[entry.vmid, name] = Departure(time, entry.volumes_on(node), entry.disks.get(node, {}))
     return found
 

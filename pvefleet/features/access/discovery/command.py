@@ -12,6 +12,7 @@ from pathlib import Path
 from pvefleet.cli.fleet import Fleet
 from pvefleet.cli.registry import view_of
 from pvefleet.cli.views.present import present_plan
+from pvefleet.cli.views.prompt import ask_passphrase
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.task_call import TaskCall
@@ -45,7 +46,7 @@ def discover(
     if find_spec("paramiko") is None:
         hint = pvefleet_step("on a node, no hosts.toml is needed", TaskCall("cluster.status"))
         raise UsageError("cluster.discover is available only on a workstation", hint=hint)
-    fleet = replace(fleet, passphrase=cache(partial(_ask_passphrase, fleet.environment)))
+    fleet = replace(fleet, passphrase=cache(partial(ask_passphrase, is_interactive=fleet.environment.interactive)))
     file = read_hosts_file(hosts_toml_to_write(fleet.environment))
     if not plan:
         file.require_writable()
@@ -100,11 +101,3 @@ def _consent(environment: Environment, path: Path, *, yes: bool) -> None:
 
     if not ask_yes(f"Write {path}?"):
         raise Refused(f"canceled: {path} was not written")
-
-
-def _ask_passphrase(environment: Environment, path: Path) -> str | None:
-    if not environment.interactive:
-        return None
-    from pvefleet.cli.views.prompt import ask_secret
-
-    return ask_secret(f"Passphrase for {path}: ")

@@ -26,8 +26,9 @@ from pvefleet.features.guests.volume_snapshots import is_snapshot_listed
 from pvefleet.features.guests.volume_users import search_command, snapshot_is_unreferenced, volume_is_stale_copy
 from pvefleet.model.advice.deletion import Deletion
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.copies.copy import best_copy
+from pvefleet.model.copies.copy import Copy, best_copy, is_dataset
 from pvefleet.model.copies.listing import guest_copies
+from pvefleet.model.copies.old_volumes import has_volume, volume_name
 from pvefleet.model.guests.guest import CONFIG_DIRECTORIES, Guest, GuestState
 from pvefleet.model.replicas.jobs import JobPlace
 from pvefleet.model.replicas.target_only import pool_of, replicated_datasets
@@ -186,16 +187,6 @@ def unlisted_storage_findings(cluster: Cluster, guests: Iterable[Guest]) -> Iter
             yield from doubt_notes(node, (seen, *listings))
 
 
-def has_volume(cluster: Cluster, name: str, volume: str) -> bool | None:
-    """Return whether the node *name* has a local volume; None if that is unknown."""
-    storage, _, path = volume.partition(":")
-    storages = node_storages(cluster, name)
-    defined = storages.defined.get(storage) if storages else None
-    if storages and defined and defined.nodes and storages.pve_name not in defined.nodes:
-        return False
-    return cluster.node(name).volumes_on(storage).map(lambda names: path.rpartition("/")[2] in names).or_none
-
-
 def _members(cluster: Cluster) -> list[str]:
     return [node.name for node in cluster.nodes if node.name not in cluster.outside_hosts]
 
@@ -221,25 +212,52 @@ def _missing_volume(cluster: Cluster, guest: Guest, key: str, volume: str) -> Ob
 
 
 def recovery_from_copy(cluster: Cluster, guest: Guest) -> Fix:
-    """Return the steps that give a guest without disks its best copy on ZFS; none if it has its disks or no copy."""
+    """Return the steps that give a guest without disks its best copy; none if it has its disks or no usable copy."""
     copies = guest_copies(cluster, guest.vmid)
-    best = best_copy(copy for copy in copies[1:] if copy.is_like_replica)
+    best = best_copy(copy for copy in copies[1:] if not copy.reattached)
     if best is None or best.time is None or not copies[0].missing:
         return ()
     age, compare = cluster.replication.clock - best.time, TaskCall("guest.backups", guest.vmid)
     origin = remark(f"The guest's disks are missing on {guest.node}, and {best.noun} is {span(max(0.0, age))} old")
-    if best.node != guest.node:
+    if best.node != guest.node and best.is_like_replica:
         use = pvefleet_step(
             "Start the guest from it", TaskCall("guest.switchover --guests", guest.vmid, "--to", best.node)
         )
+    elif best.is_like_replica or _can_attach_by_hand(cluster, guest, best):
+        commands, moves = list(_attach_commands(cluster, best)), best.node != guest.node
+        commands += [_move_command(cluster, guest, best.node)] if moves else []
+        text = f"Save it in a snapshot, rename it{', and move the guest there' if moves else ''}, on {best.node}"
+        use = native_step(text, " && ".join(map(join, commands)), node=best.node)
     else:
-        saves = [join(("zfs", "snapshot", f"{name}@salvage-{best.time}")) for name in best.volumes]
-        renames = [join(("zfs", "rename", name, re.sub(r"/salvage-[0-9]+-", "/", name))) for name in best.volumes]
-        text = f"Save it in a snapshot and give it its old name, on {guest.node}"
-        use = native_step(text, " && ".join((*saves, *renames)), node=guest.node)
+        return ()
     if age > _RECENT_COPY_SECONDS:
         return origin, manual_step("Check whether a backup is newer"), pvefleet_step("List them", compare), use
     return origin, use, pvefleet_step("", compare, condition="To list all copies and backups")
+
+
+def _can_attach_by_hand(cluster: Cluster, guest: Guest, copy: Copy) -> bool:
+    """Check that the disks' names are free. A move would reverse a job, which could then overwrite a newer replica."""
+    is_free = all(has_volume(cluster, copy.node, disk) is False for _, disk in copy.attached_as)
+    return is_free and (copy.node == guest.node or not cluster.replication.jobs_of(guest.vmid))
+
+
+def _move_command(cluster: Cluster, guest: Guest, node: str) -> tuple[str, ...]:
+    names, directory = cluster.names, CONFIG_DIRECTORIES[guest.type]
+    old, new = (f"/etc/pve/nodes/{names.in_cluster(name)}/{directory}/" for name in (guest.node, node))
+    return "mv", "-n", f"{old}{guest.vmid}.conf", new
+
+
+def _attach_commands(cluster: Cluster, copy: Copy) -> Iterator[tuple[str, ...]]:
+    """Yield the commands that save salvaged volumes, and rename them. The names are those that a failover uses."""
+    storages = cluster.storages.value
+    for (_, disk), source in zip(copy.attached_as, copy.volumes, strict=True):
+        if is_dataset(source):
+            yield "zfs", "snapshot", f"{source}@salvage-{copy.time}"
+            yield "zfs", "rename", source, dataset_of(disk, storages)
+        else:
+            group, name = f"/dev/{storages[disk.partition(':')[0]].get('vgname')}", volume_name(disk)
+            yield "lvrename", f"{group}/{volume_name(source)}", f"{group}/{name}"
+            yield "lvcreate", "-s", "-n", f"salvage-{(copy.time or 0) + 1}-{name}", f"{group}/{name}"
 
 
 def _return_to(cluster: Cluster, guest: Guest, node: str) -> Fix:
@@ -249,10 +267,8 @@ def _return_to(cluster: Cluster, guest: Guest, node: str) -> Fix:
         # A move of the file would reverse the job, which could then overwrite a newer replica.
         command = TaskCall("guest.switchover --guests", vmid, "--to", node)
         return (pvefleet_step(f"Recover the guest from its replica on {node}", command),)
-    names, directory = cluster.names, CONFIG_DIRECTORIES[guest.type]
-    old, new = (f"/etc/pve/nodes/{names.in_cluster(name)}/{directory}/" for name in (guest.node, node))
     text = f"move its configuration back, on {node}"
-    move = native_step(text, join(("mv", "-n", f"{old}{vmid}.conf", new)), node=node, condition=condition)
+    move = native_step(text, join(_move_command(cluster, guest, node)), node=node, condition=condition)
     start = pvefleet_step("Then start the guest", TaskCall("guest.start", vmid))
     if not guest.ha_managed.is_yes:
         return move, start

@@ -191,3 +191,17 @@ def ceph(call: Call) -> str:
     if code:
         raise CommandError(error, code)
     return output
+
+
+def mv(call: Call) -> str | None:
+    """Move a guest's configuration to another node."""
+    match = re.fullmatch(r"mv -n /etc/pve/nodes/(\w+)/[\w-]+/(\d+)\.conf /etc/pve/nodes/(\w+)/[\w-]+/", call.line)
+    if match is None:
+        return None
+    world, vmid = call.world, int(match[2])
+    node, kind, _ = place = world.place(vmid)
+    if node != match[1]:
+        raise CommandError("mv: cannot stat the configuration: No such file or directory", 1)
+    world.shared.confs[match[3], kind, vmid] = world.shared.confs.pop(place)
+    world.update_guest_lists(vmid)
+    return ""

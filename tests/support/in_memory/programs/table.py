@@ -66,7 +66,13 @@ PROGRAMS: dict[str, Program] = {
     **dict.fromkeys(("ifreload", "pmxcfs", "poweroff", "reboot", "vzdump", "zpool"), _not_modeled),
 }
 """The programs that a script finds on its PATH."""
-_DIRECT_ONLY: dict[str, Program] = {"/bin/sh": host.sh, "cp": host.cp, "dpkg": apt.dpkg, "timeout": power.timeout}
+_DIRECT_ONLY: dict[str, Program] = {
+    "/bin/sh": host.sh,
+    "cp": host.cp,
+    "mv": host.mv,
+    "dpkg": apt.dpkg,
+    "timeout": power.timeout,
+}
 """The programs of a task or an operator, for which a script uses the real ones."""
 
 UNRECORDED = re.compile(
