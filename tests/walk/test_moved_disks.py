@@ -21,6 +21,7 @@ LAYOUTS = {
     "both to zfs": ((f"{LVM}:vm-100-disk-0", f"{ZFS}:vm-100-disk-0"), (ZFS, ZFS)),
     "both to lvm": ((f"{ZFS}:vm-100-disk-0", f"{LVM}:vm-100-disk-0"), (LVM, LVM)),
     "both stay": ((f"{ZFS}:vm-100-disk-0", f"{LVM}:vm-100-disk-0"), (ZFS, LVM)),
+    "lvm stays": ((f"{LVM}:vm-100-disk-0", f"{LVM}:vm-100-disk-1"), (LVM, LVM)),
 }
 
 
@@ -30,7 +31,7 @@ def configure(world, volumes):
 
 
 @contextmanager
-def after_second_failure(directory, layout, *, is_salvaged=False):
+def after_second_failure(directory, layout, *, is_salvaged=False, before=lambda *_: None):
     """Restore the guest of pve03, and let its new node fail after pve03 has returned. Provide the old disks."""
     site, (volumes, storages) = Site(directory), LAYOUTS[layout]
     world = site.model
@@ -59,6 +60,7 @@ def after_second_failure(directory, layout, *, is_salvaged=False):
         assert world.config(100).options["scsi0"].startswith(f"{storages[0]}:"), "\n".join(site.log)
         site.come_back("pve03")
         assert not is_salvaged or site.type("pvefleet guest.salvage pve03") == 0, site.screen_text
+        before(site, second)
         site.die(second)
         yield site, second, old
 
@@ -117,3 +119,37 @@ def test_the_rescue_completes_if_the_home_fails_again_while_its_disks_are_saved(
         assert [volume.origin for volume in disks(site, "pve03").values()] == [f"old {key}" for key in old]
         site.come_back(second)
         assert (site.turn(), site.faults) == ("ok", []), "\n".join(site.log)
+
+
+def test_an_undo_gives_the_failed_node_its_own_volumes_back(tmp_path):
+    with after_second_failure(tmp_path, "zfs to lvm") as (site, second, _):
+        before, run_script = dict(site.model.config(100).options), site.stage.run_script
+
+        def cut_after_the_move(node, argv, text):
+            result = run_script(node, argv, text)
+            if "pvefleet-move" in text:
+                site.cut(node)
+            return result
+
+        with patch.object(site.stage, "run_script", cut_after_the_move):
+            assert site.type(f"pvefleet guest.failover {second} --off {second}='plug pulled'") != 0
+        assert site.model.config(100).options != before
+        run = re.search(r"run (\d{8}-\S+)", site.screen_text)[1]
+        site.come_back("pve03")
+
+        assert site.type(f"pvefleet run.undo {run}") == 0, site.screen_text
+        assert (site.model.owner(100), site.model.config(100).options) == (second, before)
+
+
+def test_no_last_line_moves_a_guest_to_older_disks_while_it_has_one_of_its_own(tmp_path):
+    def lose_one_disk(site, second):
+        site.stage.run(second, "qm stop 100")
+        site.stage.run(second, "lvrename /dev/pve/vm-100-disk-1 /dev/pve/lost")
+        assert site.type("pvefleet guest.start 100") != 0
+        assert "lvrename" not in site.screen_text
+        site.stage.run(second, "lvrename /dev/pve/vm-100-disk-0 /dev/pve/lost-too")
+        assert site.type("pvefleet guest.start 100") != 0
+        assert "lvrename" in site.screen_text
+
+    with after_second_failure(tmp_path, "lvm stays", is_salvaged=True, before=lose_one_disk):
+        pass

@@ -223,7 +223,7 @@ def recovery_from_copy(cluster: Cluster, guest: Guest) -> Fix:
         use = pvefleet_step(
             "Start the guest from it", TaskCall("guest.switchover --guests", guest.vmid, "--to", best.node)
         )
-    elif best.is_like_replica or _can_attach_by_hand(cluster, guest, best):
+    elif best.attached_as and (best.is_like_replica or _can_attach_by_hand(cluster, guest, best)):
         commands, moves = list(_attach_commands(cluster, best)), best.node != guest.node
         commands += [_move_command(cluster, guest, best.node)] if moves else []
         text = f"Save it in a snapshot, rename it{', and move the guest there' if moves else ''}, on {best.node}"
@@ -236,8 +236,9 @@ def recovery_from_copy(cluster: Cluster, guest: Guest) -> Fix:
 
 
 def _can_attach_by_hand(cluster: Cluster, guest: Guest, copy: Copy) -> bool:
-    """Check that the disks' names are free. A move would reverse a job, which could then overwrite a newer replica."""
-    is_free = all(has_volume(cluster, copy.node, disk) is False for _, disk in copy.attached_as)
+    """Check that neither node has one of the disks. A move would reverse a job, which could overwrite a replica."""
+    nodes = (copy.node, guest.node)
+    is_free = all(has_volume(cluster, node, disk) is False for node in nodes for _, disk in copy.attached_as)
     return is_free and (copy.node == guest.node or not cluster.replication.jobs_of(guest.vmid))
 
 
