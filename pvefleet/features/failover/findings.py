@@ -264,8 +264,10 @@ def kept_snapshot_steps(guests: Sequence[Relocated]) -> Iterator[NextStep]:
         kept = [guest for guest in guests if guest.target == node and guest.kept_disks]
         text = f"snapshots have the disks of {format_vmids([guest.vmid for guest in kept])} from before this start"
         if any(guest.kept_from for guest in kept):
-            text += ", and block a rollback to older snapshots until you destroy them"
-            yield native_step(f"{text}. List them on {node}", "zfs list -t all | grep -e @salvage- -e /old-", node=node)
+            blocks = f"{text}, and block a rollback to older snapshots until you destroy them"
+            yield native_step(
+                f"{blocks}. List them on {node}", "zfs list -t all | grep -e @salvage- -e /old-", node=node
+            )
         if any(guest.kept_volumes for guest in kept):
             yield native_step(f"{text}. List those on LVM on {node}", "lvs | grep -e salvage- -e old-", node=node)
 
