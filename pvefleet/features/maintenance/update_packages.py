@@ -247,11 +247,11 @@ def _lists_step(id: str, title: str, numbers: Mapping[str, int], allowed: Sequen
 
 
 def upgrade_step(
-    node: str, since: int, healthy: Sequence[Check] = (), *, stable_for: float = 0.0, expects: tuple[Expected, ...] = ()
+    node: str, since: int, settled: Sequence[Check] = (), *, stable_for: float = 0.0, expects: tuple[Expected, ...] = ()
 ) -> ActionStep:
     """Return the step that upgrades a node's packages. The caller adds the gate that the node is ready.
 
-    Without a reboot to follow, the cluster must then stay *healthy*, with the same membership.
+    Without a reboot to follow, the cluster must then also pass the *settled* checks, with the same membership.
     """
     number = upgrade_number(since)
     return ActionStep(
@@ -273,9 +273,9 @@ def upgrade_step(
             partial(_upgrade_succeeded, node=node, number=number),
             cluster_health.is_complete_or_standalone,
             partial(cluster_health.is_pmxcfs_writable, node=node),
-            *healthy,
+            *settled,
         ),
-        steady=cluster_health.ring_ids if healthy else None,
+        steady=cluster_health.ring_ids if settled else None,
         stable_for=stable_for,
         watch=(detached.watch_task(node, UPGRADE),),
         timeout=_UPGRADE_SECONDS,
