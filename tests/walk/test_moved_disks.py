@@ -153,3 +153,12 @@ def test_no_last_line_moves_a_guest_to_older_disks_while_it_has_one_of_its_own(t
 
     with after_second_failure(tmp_path, "lvm stays", is_salvaged=True, before=lose_one_disk):
         pass
+
+
+@pytest.mark.parametrize(("layout", "source"), [("lvm to zfs", "local-volumes"), ("zfs to lvm", "zfs-datasets")])
+def test_the_failover_says_that_old_disks_are_unknown_if_their_listing_times_out(tmp_path, layout, source):
+    with after_second_failure(tmp_path, layout) as (site, second, _):
+        site.model["pve03"].outputs[source] = (124, "", "")
+
+        assert site.type(f"pvefleet guest.failover {second} --off {second}='plug pulled' --plan") != 0
+        assert "whether a newer copy exists is unknown" in " ".join(site.screen_text.split()).lower()

@@ -18,6 +18,7 @@ from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.listing import spare_copies
+from pvefleet.model.copies.old_volumes import old_volumes
 from pvefleet.model.copies.restore_points import restore_points
 from pvefleet.model.guests import owed
 from pvefleet.model.replicas.unreplicated import is_down
@@ -33,6 +34,9 @@ def restore_advice(cluster: Cluster, options: FailoverOptions, vmids: Sequence[i
     if not (vmids and is_polled):
         return
     points, lost = restore_points(cluster, BACKUPS), options.lost
+    left = (old_volumes(cluster, vmid, node.name) for vmid in vmids for node in cluster.responding_nodes)
+    if unknown := [old.evidence[-1] for old in left if old.unknown]:
+        yield remark(f"whether a newer copy exists is unknown: {'; '.join(unknown)}")
     newest = {vmid: points.by_vmid[vmid][0].taken for vmid in vmids if vmid in points.by_vmid}
     missing = [vmid for vmid in vmids if vmid not in newest]
     # Listing again does not help with the storages of a node that is down.
