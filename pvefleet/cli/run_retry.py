@@ -21,7 +21,7 @@ from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.lanes import Lane, steps_of
 from pvefleet.engine.object_states import targets_of
-from pvefleet.engine.planning import Planned
+from pvefleet.engine.planning import Planned, plan_reads
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import PlanReport, RunNoteReport, RunReport, RunState
 from pvefleet.engine.review import Review
@@ -62,7 +62,7 @@ def retry_run(
     cluster = poll_for(
         run_context_for(fleet, procedure=procedure).observe,
         [check for step in to_check for check in step.goal],
-        procedure.reads,
+        plan_reads(procedure),
     )
     for step in to_check:
         verdict = first_unmet(step.goal, cluster)

@@ -40,11 +40,13 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import guard, journal_copies, quorum_gains, run_report, runs, stopped_runs
 from pvefleet.engine.acceptance import assess_risks, require_valid_accepts
+from pvefleet.engine.demands import answer
 from pvefleet.engine.fired_timer_report import with_fired_timers, without_fired_timers
 from pvefleet.engine.journal import Header, last_epoch, step_history
 from pvefleet.engine.journal import run_state as state
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
 from pvefleet.engine.lanes import actions_of
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.run_list import RunListReport, RunRow
 from pvefleet.engine.reports.runs import (
@@ -481,7 +483,7 @@ def accept_late_risks(
     if not values:
         return procedure, ()
     accepts = parse_accepts(values)
-    findings = list(procedure.late_findings(context.observe(procedure.reads)))
+    findings = answer(lambda cluster: list(procedure.late_findings(cluster)), context.observe, plan_reads(procedure))
     lanes = runs.lanes_of(header, procedure) if header else ()
     for gain in dict.fromkeys(step.gives_quorum for step in actions_of(lanes) if step.gives_quorum):
         findings += gain.findings(quorum_gains.observe_for(gain, context.observe))

@@ -64,6 +64,11 @@ def decide(decision: Callable[[Cluster], T], cluster: Cluster, reads: Reads, pol
         cluster = poll(reads)
 
 
+def answer(question: Callable[[Cluster], T], poll: Callable[[Reads], Cluster], reads: Reads = frozenset()) -> T:
+    """Return the result of *question* from a poll of *reads*, and of whatever else it asks."""
+    return decide(question, poll(reads), reads, poll)
+
+
 def poll_for(poll: Callable[[Reads], Cluster], questions: Sequence[Question], reads: Reads = frozenset()) -> Cluster:
     """Return a poll that answers *questions*. The first attempt polls *reads*."""
     return poll_until_complete(poll, reads, lambda cluster: reads_of(questions, cluster))

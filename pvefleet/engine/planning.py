@@ -18,6 +18,7 @@ from pvefleet.core.findings.quorum import SPLIT_BRAIN
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import demands, lease_storage, quorum_gains, split_brain, unreplicated_data, write_checks
 from pvefleet.engine.acceptance import SLOW_SOURCE_CODES, Accept, RiskAssessment, assess_risks, require_valid_accepts
+from pvefleet.engine.first_polls import first_poll
 from pvefleet.engine.lanes import Lane, actions_of, steps_of
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import NothingToDo, Procedure, SafetyCritical
@@ -26,7 +27,6 @@ from pvefleet.engine.run_context import Clock
 from pvefleet.engine.steps import DecisionStep, Step, actions_in, commands_of, is_hidden_if_done
 from pvefleet.facts.demand import ask, if_polled
 from pvefleet.facts.observation import ProblemKind, Unread, observations_in
-from pvefleet.facts.runs.storage import PLAN_SECTIONS
 from pvefleet.facts.section import Reads
 from pvefleet.model.advice.fixes import advise
 from pvefleet.model.advice.last_line import last_line
@@ -66,7 +66,7 @@ class Planned:
 
 def plan_reads(procedure: Procedure[Any]) -> Reads:
     """Return what to poll first for a plan of *procedure*. Such a poll always includes the corosync membership."""
-    return procedure.reads | PLAN_SECTIONS
+    return first_poll(procedure.name) | procedure.extra_reads
 
 
 def accepts_for(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept]) -> tuple[Accept, ...]:

@@ -58,7 +58,7 @@ class Traits:
             rescue, only the nodes that change or receive a guest must.
         members_only: ignore nodes that hosts.toml lists but that have not joined the cluster yet.
         step_guard: returns an action with the further gates that it needs in this cluster, before each attempt.
-            Its other arguments are a function that returns facts, and the accepted risks as ``CODE:SUBJECT``.
+            Its other arguments are the cluster, and the accepted risks as ``CODE:SUBJECT``.
         per_guest_codes: codes of findings that exclude only the affected guest instead of refusing the whole change.
         status_task: the report that shows what the procedure changes; advised after a failure.
         next_task: the default next command after success, or if there is nothing to do; empty for none.
@@ -70,7 +70,7 @@ class Traits:
     is_rescue: bool = False
     edits_cluster_files: bool = True
     members_only: bool = False
-    step_guard: Callable[[ActionStep, Callable[[Reads], Cluster], Collection[str]], ActionStep] | None = None
+    step_guard: Callable[[ActionStep, Cluster, Collection[str]], ActionStep] | None = None
     per_guest_codes: frozenset[str] = frozenset()
     status_task: str = "cluster.status"
     next_task: str = ""
@@ -110,11 +110,8 @@ class Procedure(ABC, Generic[P]):
     name: ClassVar[str]
     """The command's name, such as ``cluster.restart-corosync``."""
 
-    reads: ClassVar[Reads] = frozenset()
-    """The sections of the first poll. The engine polls again if the plan asks for others, which takes time.
-
-    Code under ``if_polled`` asks for nothing, and adds its details only if their sections are listed here.
-    """
+    extra_reads: ClassVar[Reads] = frozenset()
+    """What the plan cannot ask for: QUORUM as a cheaper base, other clusters, and what it uses only ``if_polled``."""
 
     traits: ClassVar[Traits] = Traits()
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.engine import manual_changes, reverts
-from pvefleet.engine.demands import decide
+from pvefleet.engine.demands import answer
 from pvefleet.engine.identity_gates import ExpectedObjects, checked_targets
 from pvefleet.engine.journal import Entry, Header, step_history
 from pvefleet.engine.lanes import Lane, actions_of, steps_and_undo_steps, steps_of
@@ -90,7 +90,7 @@ def poll_for_review(
     targets = [target for _, target in targets_of([*steps_of(to_run), *_interrupted_creations(lanes, entries)])]
     if targets:
         reads |= sections_for(targets) | manual_changes.READS | {BASE}
-    return decide(partial(review_run, header, entries, lanes, goal=goal), poll(reads), reads, poll)
+    return answer(partial(review_run, header, entries, lanes, goal=goal), poll, reads)
 
 
 def _attempt(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Sequence
 from dataclasses import replace
-from functools import cache, partial
+from functools import partial
 from typing import Any
 
 from pvefleet.core.errors import NotNow, Refused
@@ -14,7 +14,7 @@ from pvefleet.core.node import Node
 from pvefleet.engine import guard, journal_copies, lease, lease_storage, manual_changes, split_brain, stopped_runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.codec import encode
-from pvefleet.engine.demands import Forecast
+from pvefleet.engine.demands import Forecast, decide, missing_from
 from pvefleet.engine.guard import GuardStatus
 from pvefleet.engine.journal import FORMAT, OBJECTS, TAKEN, Header, step_history, taken_by
 from pvefleet.engine.journal_copies import KnownRun
@@ -35,8 +35,6 @@ from pvefleet.engine.state_machine import History, Phase
 from pvefleet.engine.step_guard import with_step_guard
 from pvefleet.engine.steps import Step
 from pvefleet.engine.unreplicated_data import DataGuard
-from pvefleet.facts.base import QUORUM
-from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.possible_moves import possible_moves
 from pvefleet.model.membership import in_no_cluster
@@ -83,7 +81,7 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
         # Reuse the plan if its poll is still fresh (there was no prompt) and no other run has held the lease since.
         current = (
             planned
-            if poller.cached(procedure.reads, idle_seconds=taken.idle_seconds) is planned.facts
+            if poller.cached(plan_reads(procedure), idle_seconds=taken.idle_seconds) is planned.facts
             else _replan(planned, poller)
         )
         if current.report.refusals:
@@ -98,6 +96,8 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
         if procedure.traits.keeps_backup:
             context.back_up_nodes(procedure, context, run_lease, holders)
         header = _header(planned, context, run_lease, holders, confirmed)
+        guarded = partial(with_step_guard, procedure, planned.lanes, header.accepted)
+        lanes = decide(guarded, current.facts, current.facts.nodes[0].sections | procedure.extra_reads, poller.poll)
         announcer = context.new_announcer(context, run_lease) if taken.has_alerts else None
         scheduler = Scheduler(context, run_lease, holders, poller, Forecast(current.facts), header, announcer=announcer)
         scheduler.split_brain.exempt = procedure.allowed_in_split_brain
@@ -108,7 +108,6 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
     except BaseException:
         lease.release(run_lease, holders, context.on_nodes)
         raise
-    lanes = with_step_guard(procedure, planned.lanes, lambda _: current.facts, header.accepted)
     return execute_run(scheduler, procedure, lanes, History(), RunState.DONE, _lease_notes(taken, planned.facts))
 
 
@@ -117,9 +116,8 @@ def _planned_objects(planned: Planned, poller: Poller) -> Observation:
     steps = steps_and_undo_steps(planned.lanes)
     targets = list(targets_of(steps))
     reads = sections_for([target for _, target in targets])
-    polled = planned.procedure.reads
-    have = {*polled, QUORUM, *((REPLICATION_CONFIG,) if REPLICATION in polled else ())}
-    return observe_objects(planned.facts if reads <= have else poller.poll(reads), targets)
+    is_missing = missing_from(planned.facts.nodes[0].sections, reads)
+    return observe_objects(poller.poll(reads) if is_missing else planned.facts, targets)
 
 
 def _require_unchanged(
@@ -296,7 +294,8 @@ def _take_over(
     claimed = header if header.fingerprint.known else replace(header, fingerprint=cluster.fingerprint)
     if risks:
         claimed = replace(claimed, options=json.dumps(encode(procedure)), accepted=(*header.accepted, *risks))
-    lanes = with_step_guard(procedure, current.lanes, cache(context.observe), claimed.accepted)
+    guarded = partial(with_step_guard, procedure, current.lanes, claimed.accepted)
+    lanes = decide(guarded, cluster, plan_reads(procedure), context.observe)
     run_lease = Lease(header.id, epoch, context.owner, claimed.fingerprint)
     optional = set(header.nodes) - _required_nodes(header, procedure, current)
     taken = take_lease(run_lease, holders, context, quorate=_writable_members(cluster), optional=optional)

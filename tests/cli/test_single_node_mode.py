@@ -31,6 +31,7 @@ from pvefleet.model.evidence.probe_types import Observations, ProbeRound
 from tests.support.in_memory.process import Killed, StageNode
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World, make_storage_world
+from tests.support.plans import facts_for
 from tests.support.staged_fleet import fleet_for_stage
 
 
@@ -105,7 +106,7 @@ def test_killed_run_can_be_resumed_locally_on_the_node(stage: Stage, tmp_path: P
         )
         site = replace(process.run_context(), nodes={node.name: node for node in fleet.nodes})
         procedure = CreateSnapshots("@all", "before", on=fleet.selected_node_names)
-        runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
+        runs.start(planning.plan(procedure, facts_for(procedure, site), ()), site, "20261121-032104-0001")
         return process.kill_points_passed
 
     kill_points = begin(make_three_guest_stage(tmp_path / "undisturbed"), None)

@@ -15,6 +15,7 @@ from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterMatch
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.journal import last_epoch, read_header
 from pvefleet.engine.journal_copies import KnownRuns
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.cluster import script_for_sections
@@ -25,6 +26,7 @@ from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.procedures import PROCEDURES
 
 RUN, NEXT = "20261121-032104-0001", "20261122-032104-0001"
@@ -33,7 +35,7 @@ RESTART = RestartCorosync()
 
 def start(process: Process, run: str) -> None:
     site = process.run_context()
-    runs.start(planning.plan(RESTART, site.observe(RESTART.reads), ()), site, run)
+    runs.start(planning.plan(RESTART, facts_for(RESTART, site), ()), site, run)
 
 
 @pytest.fixture
@@ -175,8 +177,8 @@ def test_a_journal_without_a_fingerprint_is_foreign_if_cluster_name_or_nodes_dif
 
 @pytest.mark.parametrize("name", sorted(PROCEDURES))
 def test_every_procedure_reads_the_facts_that_identify_its_cluster(name: str) -> None:
-    procedure = procedure_class(name)
-    reads = (CHANGES[name].procedure if isinstance(procedure.reads, property) else procedure).reads
+    procedure = CHANGES[name].procedure if name in CHANGES else procedure_class(name)
+    reads = plan_reads(procedure)
 
     assert {BASE, QUORUM} & script_for_sections(
         *(section for section in reads if isinstance(section, Section))

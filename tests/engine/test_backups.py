@@ -23,6 +23,7 @@ from tests.support.conf_stage import make_conf_stage
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.node_files import CA_PEM, SECRET, STORAGE_CFG, populate_node_root
+from tests.support.plans import facts_for
 from tests.support.scenarios import corosync_refresh_node as refreshing
 from tests.support.scenarios import evidence_expected_votes as expecting
 from tests.support.scenarios import failover as failing_over
@@ -158,7 +159,7 @@ def record_backups(stage: Stage) -> None:
 def start(stage: Stage) -> runs.RunReport:
     process, procedure = stage.process("one"), SetTotem(("token=5000",))
     return runs.start(
-        planning.plan(procedure, process.run_context().observe(procedure.reads), ()), process.run_context(), NAME
+        planning.plan(procedure, facts_for(procedure, process.run_context()), ()), process.run_context(), NAME
     )
 
 

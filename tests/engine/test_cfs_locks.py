@@ -14,6 +14,7 @@ from pvefleet.features.ha.manage_resources import RemoveGuests, SetGuests
 from tests.released.changes import CHANGES
 from tests.support.conf_stage import make_conf_stage
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 from tests.support.scenarios.ha_manage_guests import make_ha_guests_stage
 
 SET_RESTARTS = SetGuests("102", options=(("max_restart", "3"),))
@@ -23,7 +24,7 @@ def run(stage: Stage, procedure: Any) -> tuple[RunReport, list[str]]:
     """Run a procedure, and return its report and its messages about locks."""
     process = stage.process("one")
     site = process.run_context()
-    report = runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
+    report = runs.start(planning.plan(procedure, facts_for(procedure, site), ()), site, "20261121-032104-0001")
     return report, [event.why for event in process.events if event.event == "waiting" and "priv/lock" in event.why]
 
 

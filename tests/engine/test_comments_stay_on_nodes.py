@@ -28,6 +28,7 @@ from tests.released.changes import CHANGES
 from tests.released.journals import plan_and_run, run_until_killed
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run, undo_finished_run
+from tests.support.plans import facts_for
 from tests.support.planted_comments import MARKER, plant_comments, stored_traces, traces_in
 from tests.support.stage_operator import StageOperator
 from tests.support.sweep_sampling import SAMPLING
@@ -74,7 +75,7 @@ def comments_of(stage: Stage) -> dict[str, str]:
 def traces_of_run(stage: Stage, change: Change) -> list[str]:
     """Plan, run, show and undo a change. The screens, JSON and HTML only render the records that are searched."""
     process, other = stage.process("one"), stage.process("two")
-    plan = planning.plan(change.procedure, process.run_context().observe(change.procedure.reads), ()).report
+    plan = planning.plan(change.procedure, facts_for(change.procedure, process.run_context()), ()).report
     reports: list[object] = [plan, plan_and_run(process, change), process.events, other.events]
     context = other.run_context()
     for known in journal_copies.read_runs(context).runs:
@@ -152,7 +153,7 @@ def test_recovery_that_removes_a_resource_from_ha_adds_it_with_its_comment(tmp_p
 def test_typing_the_existing_comment_is_no_change(
     procedure: SetGuests | SetRule | SetGroup | UpdateJob, build: Callable[[Path], Stage], tmp_path: Path
 ) -> None:
-    facts = commented_stage(build, tmp_path).process("one").run_context().observe(procedure.reads)
+    facts = facts_for(procedure, commented_stage(build, tmp_path).process("one").run_context())
 
     assert planning.plan(procedure, facts, ()).lanes == ()
 
@@ -162,7 +163,7 @@ def test_adding_the_same_rule_with_its_comment_again_is_no_change(tmp_path: Path
     stage = clusters.under_ha(tmp_path)
     plan_and_run(stage.process("one"), Change(procedure, clusters.under_ha, ""))
 
-    assert planning.plan(procedure, stage.process("two").run_context().observe(procedure.reads), ()).lanes == ()
+    assert planning.plan(procedure, facts_for(procedure, stage.process("two").run_context()), ()).lanes == ()
 
 
 @pytest.mark.parametrize(

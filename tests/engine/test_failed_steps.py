@@ -17,6 +17,7 @@ from tests.gates.capture import RUN, Scenario
 from tests.gates.scenarios import INCOMPLETE_SCENARIOS, SCENARIOS
 from tests.support.failed_runs import with_failing_commands
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 from tests.support.report_output import present
 from tests.support.sweep_sampling import sample_kill_points
 
@@ -48,7 +49,7 @@ def follow_advice(stage: Stage, scenario: Scenario, report: RunReport) -> list[s
             return failures(report)
         assert take_over(stage, scenario, runs.clean).state is RunState.CLEANED
     site = context(stage, scenario, "again")
-    current = planning.plan(scenario.procedure, site.observe(scenario.procedure.reads), ()).report
+    current = planning.plan(scenario.procedure, facts_for(scenario.procedure, site), ()).report
     # HA can have completed the change by itself.
     return failures(runs.start(scenario.plan(stage), site, SECOND_RUN)) if current.steps or current.refusals else []
 

@@ -32,6 +32,7 @@ from tests.support import write_tracking_stage as tracking
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import open_runs
+from tests.support.plans import facts_for
 from tests.support.sweep_sampling import SAMPLING, SWEPT
 from tests.support.write_tracking_stage import make_write_tracking_stage
 
@@ -149,7 +150,7 @@ class Interleavings(RuleBasedStateMachine):
 
         def action() -> None:
             site = process.run_context()
-            plan = planning.plan(procedure, site.observe(procedure.reads), ())
+            plan = planning.plan(procedure, facts_for(procedure, site), ())
             if plan.report.steps and not plan.report.refusals:
                 runs.start(plan, site, f"20261121-0321{self.processes:02d}-0001")
 

@@ -29,6 +29,7 @@ from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.scenarios import corosync_refresh_node as refreshing
 from tests.support.scenarios import corosync_set_totem as setting
 from tests.support.scenarios import corosync_test_link as testing
@@ -78,7 +79,7 @@ def starter_for(procedure: Procedure[Any]) -> Callable[[Process], RunReport]:
 
     def start(process: Process) -> RunReport:
         site = process.run_context()
-        plan = planning.plan(procedure, site.observe(procedure.reads), ())
+        plan = planning.plan(procedure, facts_for(procedure, site), ())
         assert plan.report.refusals == ()
         return runs.start(plan, site, f"20261121-032104-{process.runs_directory.name}")
 

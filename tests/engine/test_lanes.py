@@ -24,13 +24,13 @@ from pvefleet.engine.reports.runs import RunEvent, RunReport, RunState
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import ActionStep, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 from tests.support.in_memory.call import Call, Work
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 
@@ -106,7 +106,6 @@ class Pack(Procedure[Premise]):
     """A procedure that packs crates, each in its own lane."""
 
     name: ClassVar[str] = "cluster.lanes"
-    reads: ClassVar[frozenset[Section]] = frozenset()
     traits = Traits(stops_all=False)
     crates: ClassVar[Crates]
 
@@ -184,7 +183,7 @@ def make_stage(directory: Path, crates: Crates) -> Stage:
 
 
 def start(process: Process, procedure: Pack) -> RunReport:
-    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    plan = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     assert plan.report.refusals == ()
     return runs.start(plan, process.run_context(), RUN)
 

@@ -20,10 +20,10 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.engine.steps import ActionStep, Revert, Step, VerificationStep
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Reads
 from pvefleet.model.verdict import MET, Verdict, failed_permanently
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,6 @@ def run_steps(directory: Path, *names: str, final: tuple[str, ...] = (), abort: 
     @dataclass(frozen=True, slots=True)
     class Scripted(Procedure[NoPremise]):
         name: ClassVar[str] = "test.scripted"
-        reads: ClassVar[Reads] = frozenset()
 
         @property
         def summary(self) -> str:
@@ -82,7 +81,7 @@ def run_steps(directory: Path, *names: str, final: tuple[str, ...] = (), abort: 
                 yield suggest(TaskCall("node.undrain pve01"))
 
     site = stage.process("first").run_context()
-    report = runs.start(planning.plan(Scripted(), site.observe(Scripted.reads), ()), site, "20261121-032104-0001")
+    report = runs.start(planning.plan(Scripted(), facts_for(Scripted(), site), ()), site, "20261121-032104-0001")
     if abort:
         report = runs.clean(journal_copies.read_runs(site).runs[0], Scripted(), site, 2, tuple(site.nodes.values()))
     return report, bool(journal_copies.read_runs(site).leases)

@@ -22,6 +22,7 @@ from tests.support.failover_world import make_failover_world
 from tests.support.in_memory.process import Killed
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.stage_operator import StageOperator
 
 FULL, READ_ONLY = "4096 26214400 0 0 6291456 6000000\n", "read-only\n"
@@ -51,7 +52,7 @@ def failover_stage(directory: Path, replicas: dict[str, int] | None = None) -> S
 
 
 def plan_of(stage: Stage, procedure: object) -> planning.Planned:
-    return planning.plan(procedure, stage.process("plan").run_context().observe(planning.plan_reads(procedure)), ())
+    return planning.plan(procedure, facts_for(procedure, stage.process("plan").run_context()), ())
 
 
 def leases(stage: Stage) -> set[str]:

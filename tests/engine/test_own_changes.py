@@ -10,6 +10,7 @@ import pytest
 
 from pvefleet.engine import runs
 from pvefleet.engine.journal import read_entries, read_header
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.engine.review import poll_for_review
 from tests.gates.capture import RUN, Scenario
@@ -46,7 +47,7 @@ def test_an_undisturbed_run_shows_no_manual_change_before_any_poll(tmp_path: Pat
         if text and reviews[text] <= POLLS_PER_STEP:
             run = read_header((directory / "header").read_text()), read_entries(text), plan.lanes
             for goal in (RunState.DONE, RunState.UNDONE):
-                review = poll_for_review(context.observe, plan.procedure.reads, run, goal)
+                review = poll_for_review(context.observe, plan_reads(plan.procedure), run, goal)
                 found.update({(goal, step.id): why for step, why in (*review.lapsed, *review.blocked)})
                 found.update({(goal, target.key): why for target, why in review.changed.items()})
         return context.observe(reads)

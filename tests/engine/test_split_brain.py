@@ -23,6 +23,7 @@ from tests.released.journals import RUN, plan_and_run, run_until_killed
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.power_stage import make_power_stage
 from tests.support.stage_operator import StageOperator
 
@@ -47,7 +48,7 @@ def heal(world: World) -> None:
 
 
 def plan_of(stage: Stage, procedure: object, *accepts: Accept) -> planning.Planned:
-    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), accepts)
+    return planning.plan(procedure, facts_for(procedure, stage.process("plan").run_context(), accepts), accepts)
 
 
 def leases(stage: Stage) -> set[str]:
@@ -116,7 +117,7 @@ def test_the_emergency_shutdown_covers_both_sides(tmp_path: Path) -> None:
     split(stage.world)
     procedure = EmergencyShutdown(tuple(stage.world.nodes), 300)
 
-    planned = plan_emergency(procedure, stage.world.facts(*procedure.reads))
+    planned = plan_emergency(procedure, facts_for(procedure, stage.world))
 
     assert planned.report.refusals == ()
     assert SPLIT_BRAIN not in {finding.code for finding in planned.report.findings}

@@ -18,6 +18,7 @@ from pvefleet.features.snapshots.rollback import RollbackGuest
 from tests.support.in_memory.process import Killed
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.scenarios.snapshots_rollback_guest import (
     RUN,
     make_rollback,
@@ -50,7 +51,7 @@ def stage(tmp_path: Path) -> Stage:
 
 def change(stage: Stage, procedure: Procedure[Any], *accepts: Accept, number: int = 2) -> RunReport:
     site = stage.process(f"change-{number}").run_context()
-    plan = planning.plan(procedure, site.observe(procedure.reads), accepts)
+    plan = planning.plan(procedure, facts_for(procedure, site, accepts), accepts)
     assert plan.report.refusals == ()
     return runs.start(plan, site, f"20261121-040000-000{number}")
 

@@ -11,6 +11,7 @@ import pytest
 
 from pvefleet.engine import planning, runs
 from pvefleet.engine.commands import UNLIMITED
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.engine.settling import wait_state
 from pvefleet.engine.state_machine import Settle
@@ -29,6 +30,7 @@ from pvefleet.model.verdict import unmet
 from tests.support.drain_stage import make_drain_world
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.real_kernel import default_installation
 from tests.support.transfers import migration_answer
 
@@ -100,7 +102,7 @@ def test_a_run_outlasts_its_timeout_only_while_migrations_advance(
             stage.world["pve02"].overrides["transfers"] = migration_answer((100, copied), (103, copied))
         return context.observe(reads)
 
-    planned = planning.plan(procedure, observe(procedure.reads), ())
+    planned = planning.plan(procedure, observe(plan_reads(procedure)), ())
     report = runs.start(planned, replace(context, observe=observe), "20261121-032104-0001")
 
     assert (report.state is RunState.DONE) == advances, report.steps
@@ -134,7 +136,7 @@ def test_a_rollback_and_a_deletion_have_no_time_limit_on_the_node() -> None:
     rollback, deletion = (
         next(
             step
-            for lane in planning.plan(procedure, world.facts(*procedure.reads), ()).lanes
+            for lane in planning.plan(procedure, facts_for(procedure, world), ()).lanes
             for step in lane.steps
             if step.transfers
         )

@@ -16,6 +16,7 @@ from pvefleet.features.migration.migrate_and_failback import Migrate
 from tests.released.changes import CHANGES
 from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 from tests.support.real_kernel import fail_database, set_thin_pool
 
 WITHOUT_WRITES = {
@@ -26,7 +27,7 @@ WITHOUT_WRITES = {
 
 
 def plan_of(stage: Stage, procedure: Procedure[Any]) -> PlanReport:
-    facts = stage.process("plan").run_context().observe(planning.plan_reads(procedure))
+    facts = facts_for(procedure, stage.process("plan").run_context())
     return planning.plan(procedure, facts, ()).report
 
 

@@ -27,6 +27,7 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import Check, evaluate
 from tests.gates.source import guarded_lanes, trace_lanes
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 DONE = "done"
@@ -50,7 +51,7 @@ class Scenario:
 
     def plan(self, stage: Stage) -> planning.Planned:
         """Plan the procedure, and accept the risks that would refuse it."""
-        facts = stage.process("planner").run_context().observe(self.procedure.reads)
+        facts = facts_for(self.procedure, stage.process("planner").run_context())
         report = planning.plan(self.procedure, facts, ()).report
         risks = [
             Accept(finding.code, finding.subject, "part of the scenario")

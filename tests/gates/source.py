@@ -98,7 +98,7 @@ def trace_lanes(*plans: Planned) -> Trace:
 
 def guarded_lanes(plan: Planned, lanes: tuple[Lane, ...]) -> tuple[Lane, ...]:
     """Return *lanes* with the gates that the procedure adds when its run starts."""
-    return with_step_guard(plan.procedure, lanes, lambda _: plan.facts, plan.report.accepted)
+    return with_step_guard(plan.procedure, lanes, plan.report.accepted, plan.facts)
 
 
 def unevaluated_gates(trace: Trace) -> list[str]:

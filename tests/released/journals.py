@@ -21,6 +21,7 @@ from tests.released.changes import CHANGES
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 
@@ -63,7 +64,7 @@ class InterruptedRun:
 def plan_and_run(process: Process, change: Change) -> RunReport:
     """Plan a change, accept the risks that block it, and run it."""
     site = replace(process.run_context(), read_secret=lambda _name: change.typed.encode())
-    facts = site.observe(change.procedure.reads)
+    facts = facts_for(change.procedure, site)
     first_plan = planning.plan(change.procedure, facts, ()).report
     risks = [
         finding

@@ -16,6 +16,7 @@ from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.tasks import Task
 from tests.support.join_stage import make_join_stage
 from tests.support.network import Network
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 WORKSTATION_KEY = "ssh-ed25519 AAAAours me@here"
@@ -35,7 +36,7 @@ def plan_join(
     process: Process, *names: str, accepts: tuple[Accept, ...] = (), network: Network | None = None
 ) -> planning.Planned:
     procedure = join_procedure(process.stage, *names)  # type: ignore[arg-type]
-    facts = process.run_context().observe(procedure.reads)
+    facts = facts_for(procedure, process.run_context())
     if network:
         pairs = supplement_from_facts(facts, network.probe_all_pairs(select_participants(facts, procedure.joiners)))
         procedure = replace(procedure, pairs=pairs)

@@ -10,9 +10,9 @@ from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.planning import Planned
 from pvefleet.engine.reports.runs import GuestMove
-from pvefleet.facts.section import Section
 from tests.support.failover_stage import make_proof
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.restore_stage import make_restore
 
 GIB = 2**30
@@ -20,9 +20,9 @@ GIB = 2**30
 
 def plan(world: World, guests: str, *accepts: Accept, down: bool = True, **options: Any) -> Planned:
     procedure = make_restore(world, guests, **options)
-    facts = world.facts(*(section for section in procedure.reads if isinstance(section, Section)))
     proofs = tuple(make_proof(node, suffices=down) for node in procedure.down)
-    return planning.plan(procedure, replace(facts, proofs=proofs), accepts)
+    facts = facts_for(procedure, lambda *sections: replace(world.facts(*sections), proofs=proofs), accepts)
+    return planning.plan(procedure, facts, accepts)
 
 
 def rows(planned: Planned) -> dict[int, GuestMove]:

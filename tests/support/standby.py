@@ -29,6 +29,7 @@ from tests.support.in_memory.process import Process
 from tests.support.in_memory.state.backups import HOUR, vm_config
 from tests.support.in_memory.state.storages import ALL_STORAGES
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.restore_stage import KEY
 
 STANDBY_OF_PROD = Standby("prod", "nas", bridges=(("vmbr1", "vmbr0"),))
@@ -223,6 +224,6 @@ def run_standby_command(process: Process, arguments: str) -> RunReport:
         # The key is the time of the command. The workstation's clock is fixed, so make the key unique.
         procedure = replace(procedure, key=f"{int(KEY) + number}") if hasattr(procedure, "key") else procedure
     world.statements, context = procedure.special_hosts.statements, process.run_context()
-    planned = planning.plan(procedure, context.observe(procedure.reads), parse_accepts(accept))
+    planned = planning.plan(procedure, facts_for(procedure, context, parse_accepts(accept)), parse_accepts(accept))
     assert planned.report.refusals == (), planned.report.reasons
     return runs.start(planned, context, f"20261121-032104-{number:04d}", confirmed=planned.report.confirmation)

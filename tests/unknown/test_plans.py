@@ -20,6 +20,7 @@ from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.observation import observations_at
 from tests.commands.record import Change
 from tests.released.changes import CHANGES
+from tests.support.plans import facts_for
 from tests.support.timeouts import Timeout, Timeouts, names_an_unread_source, service_starts
 
 
@@ -39,7 +40,7 @@ class Result:
 
 def planned(change: Change, site: RunContext, *accepts: Accept) -> Result:
     try:
-        report = planning.plan(change.procedure, site.observe(change.procedure.reads), accepts).report
+        report = planning.plan(change.procedure, facts_for(change.procedure, site, accepts), accepts).report
     except PvefleetError as error:
         return Result(error.exit_code, error.message, error=error.message)
     steps = [(step.id, tuple(command.partition(": ")[2] for command in step.commands)) for step in report.steps]
@@ -113,7 +114,7 @@ def test_query_timeout_leaves_a_plan_unchanged_or_the_plan_reports_what_could_no
 @pytest.mark.parametrize("name", [name for name, change in CHANGES.items() if change.procedure.traits.depends_on])
 def test_every_entry_of_depends_on_names_a_source_that_the_procedure_reads(name: str, tmp_path: Path) -> None:
     procedure = CHANGES[name].procedure
-    facts = CHANGES[name].stage(tmp_path).process("one").run_context().observe(procedure.reads)
+    facts = facts_for(procedure, CHANGES[name].stage(tmp_path).process("one").run_context())
 
     unknown = [
         path

@@ -26,7 +26,7 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.guests.replication import REPLICATION, STORAGES_SOURCE
 from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.section import Reads
+from pvefleet.features.guests import providers
 from pvefleet.features.guests.steps.guest_marks import is_free_to_change
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.maintenance.node_steps import no_stale_import_on_targets
@@ -34,6 +34,7 @@ from pvefleet.features.status.health_check import HealthCheck
 from pvefleet.model.verdict import MET, Verdict, first_unmet
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 FAILED = (2, "", "Input/output error")
 WHY = "/etc/pve/ha on pve02 could not be read: Input/output error"
@@ -66,7 +67,6 @@ class Example(Procedure[NoPremise]):
     """Reads the HA files of pve02 in the member *reads_in*."""
 
     name: ClassVar[str] = "test.example"
-    reads: ClassVar[Reads] = frozenset({HA})
     summary = "run an example"
 
     reads_in: str
@@ -121,7 +121,7 @@ def test_a_finished_run_is_reported_although_its_advice_needs_an_unread_source(t
     context = stage.process("one").run_context()
 
     report = runs.start(
-        planning.plan(Example("advice"), context.observe(Example.reads), ()), context, "20261121-032104-0001"
+        planning.plan(Example("advice"), facts_for(Example("advice"), context), ()), context, "20261121-032104-0001"
     )
 
     assert report.exit_code == ExitCode.OK
@@ -158,7 +158,7 @@ def test_a_lock_is_not_taken_for_stale_while_the_running_tasks_are_unread(remova
 def test_a_node_is_not_stopped_while_it_is_unknown_which_storages_it_provides() -> None:
     world = world_without(STORAGES_SOURCE.name)
 
-    step = with_provider_gate(example_step(stops_node="pve01"), lambda reads: world.facts(*reads), ())
+    step = with_provider_gate(example_step(stops_node="pve01"), world.facts(*providers.READS, HA), ())
 
     assert "storage.cfg or the guest list could not be read" in first_unmet(step.gate, world.facts(REPLICATION)).why
 

@@ -19,11 +19,10 @@ from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Secrets, Traits
 from pvefleet.engine.steps import ActionStep, Revert
-from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.certificates import acme_checks as acme
 from pvefleet.features.certificates import checks, custom_certificate
 from pvefleet.features.certificates.sources.acme import ACME, AcmeFacts
-from pvefleet.features.certificates.sources.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
+from pvefleet.features.certificates.sources.certificates import CUSTOM_CERTIFICATE
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.runs import detached_tasks as tasks
@@ -85,7 +84,6 @@ class RegisterAcmeAccount(Procedure[AcmeNode]):
     """
 
     name = "cluster.acme-register"
-    reads = frozenset({ACME})
     traits = Traits(members_only=True, status_task="cluster.acme-status", next_task="cluster.acme-status")
 
     account: str
@@ -141,7 +139,6 @@ class AddAcmePlugin(Procedure[AcmeNode]):
     """
 
     name = "cluster.acme-plugin"
-    reads = frozenset({ACME})
     traits = Traits(members_only=True, status_task="cluster.acme-status", next_task="cluster.acme-status")
 
     plugin: str
@@ -217,7 +214,6 @@ class OrderCertificate(Procedure[OrderPremise]):
     """
 
     name = "cluster.acme-order"
-    reads = frozenset({ACME, CERTIFICATES, TASKS})
     traits = Traits(keeps_backup=True, status_task="cluster.acme-status", next_task="cluster.certs")
 
     node: str

@@ -16,7 +16,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import NothingToDo, Procedure, Secrets, Traits
 from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.features.certificates import checks
-from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 
@@ -102,7 +101,6 @@ class SetCertificate(Procedure[CustomCertificatePremise]):
     """
 
     name = "cluster.cert-set"
-    reads = frozenset({CERTIFICATES})
     traits = Traits(keeps_backup=True, status_task="cluster.certs", next_task="cluster.certs")
 
     node: str
@@ -140,7 +138,6 @@ class DeleteCertificate(Procedure[CustomCertificatePremise]):
     """Remove a node's custom certificate, so that its pveproxy serves the node certificate again."""
 
     name = "cluster.cert-delete"
-    reads = frozenset({CERTIFICATES})
     traits = Traits(keeps_backup=True, status_task="cluster.certs", next_task="cluster.certs")
 
     node: str

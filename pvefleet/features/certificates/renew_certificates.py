@@ -21,7 +21,7 @@ from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Remedy
 from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
 from pvefleet.features.certificates import checks
-from pvefleet.features.certificates.sources.certificates import CERTIFICATES, NODE_CERTIFICATE
+from pvefleet.features.certificates.sources.certificates import NODE_CERTIFICATE
 from pvefleet.features.certificates.sources.key_pairs import CA_KEY
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
@@ -54,7 +54,6 @@ class RenewCertificates(Procedure[RenewalPremise]):
     """
 
     name = "cluster.renew-certs"
-    reads = frozenset({CERTIFICATES})
     traits = Traits(keeps_backup=True, members_only=True, status_task="cluster.certs", next_task="cluster.certs")
 
     nodes: tuple[str, ...] = ()

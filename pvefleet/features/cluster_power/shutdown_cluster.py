@@ -30,15 +30,6 @@ from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Revert, Step, StepWithGoal
-from pvefleet.facts.agent.black_box import BLACK_BOX
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.marks import GUEST_MARKS
-from pvefleet.facts.guests.replication import REPLICATION_CONFIG
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
-from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.features.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
 from pvefleet.features.cluster_power.startup_order import (
     ClusterGuest,
@@ -134,9 +125,6 @@ class ShutdownCluster(Procedure[Premise]):
         members_only=True,
         next_task="cluster.start",
         edits_cluster_files=False,
-    )
-    reads = ceph_steps.RECOVERY_READS.union(
-        {GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, BLACK_BOX, LAST_SHUTDOWN, REPLICATION_CONFIG, TRANSFER_NETWORKS}
     )
 
     nodes: tuple[str, ...] = ()

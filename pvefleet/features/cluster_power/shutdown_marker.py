@@ -173,7 +173,7 @@ def auto_start_findings(cluster: Cluster, *, blocking: bool = False) -> Iterator
 
     With *blocking*, the finding refuses the shutdown until it is accepted.
     """
-    versions = {node.agent.version for node in cluster.responding_nodes if node.agent}
+    versions = {node.agent_version for node in cluster.responding_nodes if node.agent_version}
     if VERSION not in versions:
         problem = f"no node has version {VERSION} of the agent" if versions else "the agent was not found on any node"
         message = f"the cluster may not start automatically: {problem}"

@@ -25,9 +25,9 @@ from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.engine.steps import ActionStep, Step, VerificationStep
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
-from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, StartState
+from pvefleet.facts.section import STANDBYS
 from pvefleet.features.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
 from pvefleet.features.cluster_power.startup_order import (
     ClusterGuest,
@@ -38,7 +38,6 @@ from pvefleet.features.cluster_power.startup_order import (
 from pvefleet.features.cluster_power.wanted_guests import LeftOut, left_out_guests, wanted_guests
 from pvefleet.features.guests import start_checks
 from pvefleet.features.guests.backup import hold, standby
-from pvefleet.features.guests.comparison.compare import VOLUME_READS
 from pvefleet.features.guests.comparison.unconfigured import owed_without_config
 from pvefleet.features.guests.locks.removal import unlock_command
 from pvefleet.features.guests.owed_steps import forget_starts_step, owe_starts_step
@@ -132,7 +131,7 @@ class StartCluster(Procedure[Premise]):
     """
 
     name = "cluster.start"
-    reads = READS | standby.READS | VOLUME_READS | {TRANSFER_NETWORKS}
+    extra_reads = frozenset({STANDBYS})
     traits = Traits(
         members_only=True, edits_cluster_files=False, per_guest_codes=start_checks.CODES, step_guard=with_standby_gate
     )

@@ -21,15 +21,12 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.reports.runs import Details
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.features.corosync import change_checks, link_edit, link_findings, reconnect_checks
 from pvefleet.features.corosync import write_conf as writing
 from pvefleet.features.corosync.conf_edit import with_version
 from pvefleet.features.corosync.link_edit import token_findings
 from pvefleet.features.corosync.link_findings import AddressProbe, LinkFacts, collect_link_facts
 from pvefleet.features.corosync.reconnect_steps import reconnect_premise, reconnect_steps
-from pvefleet.features.corosync.sources.database import DATABASE
 from pvefleet.features.ha import disarm_steps
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import is_split_without_quorum
@@ -40,7 +37,6 @@ from pvefleet.model.quorum.totem import ConfEdit
 class _LinkChange(Procedure[writing.ConfChangePremise]):
     """Base class of the procedures that add, remove and change a link."""
 
-    reads = writing.READS
     traits = Traits(keeps_backup=True, members_only=True, next_task="cluster.links")
 
     link: int
@@ -110,7 +106,6 @@ class AddLink(_LinkChange):
     """
 
     name = "cluster.add-link"
-    reads = writing.READS | {DATABASE, GUESTS, MACHINE_STATES}
 
     addresses: Mapping[str, str]
     usual: Mapping[str, str] = field(default_factory=dict)

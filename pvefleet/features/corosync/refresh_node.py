@@ -22,14 +22,8 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.machine_states import MACHINE_STATES
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.host.health import HEALTH
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START, ConfFile
+from pvefleet.facts.quorum.corosync import ConfFile
 from pvefleet.features.corosync import change_checks
-from pvefleet.features.corosync.sources.fallback import FALLBACK
 from pvefleet.features.corosync.write_conf import digest
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.model import cluster_health
@@ -142,7 +136,6 @@ class RefreshNode(Procedure[RefreshPremise]):
     """Copy the cluster's corosync.conf to a node and start corosync on it."""
 
     name = "cluster.refresh-node"
-    reads = frozenset({COROSYNC, COROSYNC_START, HEALTH, FALLBACK, REPLICATION, HA, GUESTS, MACHINE_STATES})
     traits = Traits(keeps_backup=True, members_only=True, next_task="cluster.status", edits_cluster_files=False)
 
     node: str

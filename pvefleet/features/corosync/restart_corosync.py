@@ -20,8 +20,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.ha import disarm_steps
 from pvefleet.model import cluster_health
@@ -129,7 +127,6 @@ class RestartCorosync(Procedure[RestartPremise]):
     """Restart corosync on one node at a time, by default on all nodes. Stop at the first node that does not rejoin."""
 
     name = "cluster.restart-corosync"
-    reads = frozenset({COROSYNC, COROSYNC_START, HA})
     traits = Traits(members_only=True, edits_cluster_files=False)
 
     nodes: tuple[str, ...] = ()

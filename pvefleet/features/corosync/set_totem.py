@@ -19,7 +19,6 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.steps import ActionStep, Remedy
-from pvefleet.facts.host.health import HEALTH
 from pvefleet.features.corosync import change_checks
 from pvefleet.features.corosync import write_conf as writing
 from pvefleet.features.corosync.totem_keys import lookup_setting, parse_settings
@@ -40,7 +39,6 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
     """Change the ``totem`` section of corosync.conf. Each setting is ``key=value``, or ``key=`` to remove the key."""
 
     name = "cluster.set-totem"
-    reads = writing.READS | {HEALTH}
     traits = Traits(keeps_backup=True, members_only=True)
 
     settings: tuple[str, ...]

@@ -22,7 +22,6 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Revert
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.corosync import change_checks
 from pvefleet.features.corosync.link_edit import link_numbers, link_port
 from pvefleet.features.corosync.sources.fallback import DROP_TABLE as _TABLE
@@ -110,7 +109,6 @@ class TestLink(Procedure[LinkTestPremise]):
     """Block one link on one node, verify that another link takes over, and unblock the link again."""
 
     name = "cluster.test-link"
-    reads = frozenset({HA, FALLBACK})
     traits = Traits(members_only=True, edits_cluster_files=False)
 
     link: int

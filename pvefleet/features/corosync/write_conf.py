@@ -21,12 +21,10 @@ from pvefleet.engine import expected_findings
 from pvefleet.engine.cfs_locks import COROSYNC_CONF
 from pvefleet.engine.commands import REFUSED, Command
 from pvefleet.engine.steps import ActionStep, OnResume, Remedy, Revert
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.quorum.corosync import COROSYNC, COROSYNC_START
 from pvefleet.features.corosync import change_checks, rollback_timer
 from pvefleet.features.corosync.conf_edit import with_version
 from pvefleet.features.corosync.link_edit import link_numbers
-from pvefleet.features.corosync.sources.fallback import FALLBACK, FOLDER, UNIT
+from pvefleet.features.corosync.sources.fallback import FOLDER, UNIT
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.ha import disarm_steps
 from pvefleet.model import cluster_health
@@ -37,8 +35,6 @@ from pvefleet.model.quorum.timers import cluster_timers, configured_timers, deri
 from pvefleet.model.quorum.totem import ConfEdit, Timers
 from pvefleet.model.verdict import MET, Check, Verdict, passes_or_is_obsolete, unmet
 
-READS = frozenset({COROSYNC, COROSYNC_START, HA, FALLBACK})
-"""The sections that are needed to plan these steps."""
 _POLL_TIMEOUT = 5.0
 """Seconds allowed for polling and for cancelling over a slow connection."""
 _VERIFY_TIMEOUT = 20.0

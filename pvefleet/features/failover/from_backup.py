@@ -10,20 +10,19 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.backup.backups import BACKUPS
 from pvefleet.facts.demand import if_polled
+from pvefleet.facts.guests.replica_files import REPLICA_FILES
 from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.failover.decide import FailoverOptions
 from pvefleet.features.failover.starts import DEFAULT_START, StartPolicy, known_states
-from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.copies.listing import spare_copies
+from pvefleet.model.copies.listing import COPY_READS, spare_copies
 from pvefleet.model.copies.old_volumes import old_volumes
 from pvefleet.model.copies.restore_points import restore_points
 from pvefleet.model.guests import owed
 from pvefleet.model.replicas.unreplicated import is_down
 
-READS = REPLICA_READS | owed.READS | {BACKUPS, BLACK_BOX, HA, LOCAL_VOLUMES}
+READS = owed.READS | {*COPY_READS, BACKUPS, BLACK_BOX, HA, REPLICA_FILES}
 """A listing can take minutes, so it is read only after the other guests have started, or if none can be moved."""
 
 

@@ -24,15 +24,7 @@ from pvefleet.engine.procedure import Confirmation, Procedure, SafetyCritical, T
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Revert, Step
-from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.demand import ask
-from pvefleet.facts.guests.last_samples import LAST_SAMPLES
-from pvefleet.facts.guests.replication import REPLICATION_CONFIG
-from pvefleet.facts.guests.room import ROOM
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.pve.mentions import MENTIONS
-from pvefleet.facts.quorum.memberships import EVIDENCE
-from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.failover import data_loss, from_backup
 from pvefleet.features.failover import findings as failover_findings
 from pvefleet.features.failover import jobs as failover_jobs
@@ -54,7 +46,6 @@ from pvefleet.features.failover.takeover_steps import (
 )
 from pvefleet.features.guests import rescue
 from pvefleet.features.guests.owed_steps import Move, NodeFailure, record_failure_step
-from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.downtime import impact_line
 from pvefleet.features.guests.steps.pending_imports import unread_import_findings
@@ -62,7 +53,6 @@ from pvefleet.features.ha import release_guests
 from pvefleet.features.ha.release_guests import ResourceInError
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.redundancy import last_copy_lines
-from pvefleet.model.guests import owed
 from pvefleet.model.nodes.black_box import last_seen_findings
 from pvefleet.model.quorum import departure
 from pvefleet.model.replicas.unreplicated import is_down
@@ -123,8 +113,6 @@ class Failover(Procedure[Premise]):
         per_guest_codes=failover_findings.PER_GUEST_CODES,
         next_task="cluster.status",
     )
-    reads = REPLICA_READS | owed.READS | {HA, EVIDENCE, REPLICATION_CONFIG, ROOM, TASKS, MENTIONS, BLACK_BOX}
-    reads |= {LAST_SAMPLES}
 
     wish: FailoverOptions
     off: tuple[tuple[str, str], ...] = ()

@@ -34,7 +34,6 @@ from pvefleet.features.guests import rescue
 from pvefleet.features.guests.ha_recoveries import recovered_guests
 from pvefleet.features.guests.listing import selected_vmids
 from pvefleet.features.guests.owed_steps import Move, NodeFailure, forget_volumes_step, record_failure_step
-from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.replicas.jobs import require_quorate_view
 from pvefleet.features.guests.replicas.snapshot_disks import pools_by_node
 from pvefleet.features.guests.selector import ALL_GUESTS
@@ -144,7 +143,6 @@ class Salvage(Procedure[Premise]):
 
     name = "guest.salvage"
     traits = Traits(is_rescue=True, stops_all=False, status_task="guest.list")
-    reads = rescue.READS | REPLICA_READS
 
     node: str
     guests: str = "@all"

@@ -12,7 +12,6 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
 from pvefleet.engine.steps import Step
-from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.features.guests.backup import hold
 from pvefleet.features.guests.listing import selector_scope
 from pvefleet.features.guests.owed_steps import forget_starts_step
@@ -46,7 +45,6 @@ class DiscardOwed(Procedure[Premise]):
     """Forget that guests should be running, and end their holds. The selector also matches deleted guests."""
 
     name = "guest.start --discard"
-    reads = owed.READS | {LAST_SHUTDOWN}
     traits = Traits(members_only=True, next_task="cluster.status")
 
     guests: str

@@ -23,8 +23,11 @@ from pvefleet.core.findings.rescue import failover_command
 from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.grouping import grouped
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.demand import if_polled
+from pvefleet.facts.demand import ask, if_polled
 from pvefleet.facts.guests.machine_states import FROZEN, IO_ERROR, RUNNING, UNRESPONSIVE
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
+from pvefleet.facts.guests.room import HOST_RESOURCES
+from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.guest_power import checks
 from pvefleet.features.guest_power.other_site import held_link
 from pvefleet.features.guest_power.premise import Action, PowerGuest
@@ -246,10 +249,12 @@ class _Judge:
         if found:
             return (found,)
         risks = tuple(self._unread_nodes(planned)) if action is Action.START else ()
-        starts = action is Action.REBOOT or (action is Action.START and guest.state is GuestState.STOPPED)
+        if not (action is Action.REBOOT or (action is Action.START and guest.state is GuestState.STOPPED)):
+            return risks
         # Probing the storages and pools would take longer than most starts.
+        ask(REPLICATION_CONFIG, LOCAL_VOLUMES, HOST_RESOURCES)
         with if_polled():
-            missing = next(start_obstacles(self._facts, guest), None) if starts else None
+            missing = next(start_obstacles(self._facts, guest), None)
         if missing:
             return (*risks, Obstacle(START_WOULD_FAIL, str(guest.vmid), missing.why, missing.fix))
         return risks

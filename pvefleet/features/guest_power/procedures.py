@@ -22,30 +22,18 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.held import HELD_GUESTS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.machine_states import MACHINE_STATES
-from pvefleet.facts.guests.owed_starts import OWED_STARTS
-from pvefleet.facts.guests.replication import REPLICATION_CONFIG
-from pvefleet.facts.guests.room import HOST_RESOURCES
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.observation import ProblemKind, Seen, polled
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
-from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import OtherCluster, Reads
-from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
+from pvefleet.facts.section import STANDBYS, OtherCluster
 from pvefleet.features.guest_power import checks, other_site, steps
 from pvefleet.features.guest_power.impact import impact_lines, labels
 from pvefleet.features.guest_power.obstacles import Assessment, assess, obstacle_findings, offline_nodes
 from pvefleet.features.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
 from pvefleet.features.guest_power.sources.instances import GUEST_INSTANCES
 from pvefleet.features.guests import rescue, start_checks
-from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.backup.other_site import require_not_held
 from pvefleet.features.guests.backup.restore_tests import is_test_guest
 from pvefleet.features.guests.findings import outside_guest_findings, outside_owner_findings
@@ -63,9 +51,6 @@ from pvefleet.model.guests import owed
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.node import ClusterNode
 
-_READS = frozenset({QUORUM, GUESTS, TASKS, GUEST_TASKS, GUEST_CONFIGS, HA, OWED_STARTS, BLACK_BOX, TRANSFER_NETWORKS})
-_START_READS = frozenset({REPLICATION_CONFIG, LOCAL_VOLUMES, HOST_RESOURCES})
-
 
 @dataclass(frozen=True, slots=True)
 class ChangePower(Procedure[Premise]):
@@ -80,7 +65,7 @@ class ChangePower(Procedure[Premise]):
     """
 
     action: ClassVar[Action]
-    reads: ClassVar[Reads] = _READS | {MACHINE_STATES}
+    extra_reads = frozenset({QUORUM})
     traits = Traits(
         stops_all=False,
         per_guest_codes=frozenset(kind.code for kind in (*kinds_in(guest_power), IMPORT_PENDING)),
@@ -222,7 +207,7 @@ class StartGuests(ChangePower):
 
     name = "guest.start"
     action: ClassVar[Action] = Action.START
-    reads = ChangePower.reads | _START_READS | standby.READS | {OtherCluster()}
+    extra_reads = frozenset({QUORUM, STANDBYS, OtherCluster()})
 
     off: tuple[tuple[str, str], ...] = ()
 
@@ -277,11 +262,6 @@ class _PowerOff(ChangePower):
     """Switch guests off. With *hold_for*, they are first held for that cluster, even if they are off already."""
 
     hold_for: str = ""
-
-    @property
-    def reads(self) -> Reads:  # type: ignore[override]
-        reads = (_READS if self.action is Action.STOP else ChangePower.reads) | {REPLICATION_CONFIG}
-        return reads | {HELD_GUESTS} if self.hold_for else reads
 
     @property
     def allowed_in_split_brain(self) -> bool:
@@ -358,7 +338,6 @@ class RebootGuests(ChangePower):
 
     name = "guest.reboot"
     action: ClassVar[Action] = Action.REBOOT
-    reads = ChangePower.reads | _START_READS | {GUEST_INSTANCES}
 
 
 @dataclass(frozen=True, slots=True)
@@ -367,7 +346,6 @@ class ResumeGuests(ChangePower):
 
     name = "guest.resume"
     action: ClassVar[Action] = Action.RESUME
-    reads = ChangePower.reads | {HELD_GUESTS}
 
     def premise(self, cluster: Cluster) -> Premise:
         premise = ChangePower.premise(self, cluster)

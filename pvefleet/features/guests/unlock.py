@@ -28,17 +28,12 @@ from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep
 from pvefleet.engine.targets import Target
 from pvefleet.facts.demand import ask
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.held import HELD_GUESTS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.features.guests.locks.kinds import HIBERNATED, LOCAL_LOCKS, TASK_LOCKS, UNFINISHED, possible_task_nodes
 from pvefleet.features.guests.locks.removal import unlock_command
 from pvefleet.features.guests.owed_steps import owe_starts_step
 from pvefleet.features.guests.selection import select_single_guest
 from pvefleet.features.guests.steps import guest_marks
-from pvefleet.features.guests.steps.guest_lanes import READS, PlacedGuest
+from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.evidence.checks import UNREACHABLE_BMC_CAUTION, needs_only_statement, needs_statement_for_bmc
@@ -121,7 +116,6 @@ class RemoveLock(Procedure[Premise]):
     name = "guest.unlock"
     any_lock: ClassVar[bool] = True
     """Also remove locks of an unknown kind, which requires the task list of every node."""
-    reads = frozenset({HA, EVIDENCE, GUESTS, GUEST_CONFIGS, HELD_GUESTS, *READS})
     traits = Traits(status_task="guest.list")
 
     guest: str

@@ -17,10 +17,6 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import Revert
-from pvefleet.facts.guests.held import HELD_GUESTS
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.quorum.corosync import COROSYNC
-from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.features.guests import start_checks
 from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.steps import guest_state
@@ -33,7 +29,6 @@ from pvefleet.features.ha.standby_gate import started_by_armed_ha, with_standby_
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.cluster_health import offline_and_unreachable
 from pvefleet.model.ha.state import HaModel, is_natively_disarmed
-from pvefleet.model.replicas import unsalvaged
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +65,6 @@ class DisarmHa(Procedure[Premise]):
     """Disarm HA. *mode* is the resource mode while HA is disarmed: ``freeze`` or ``ignore``."""
 
     name = "ha.disarm"
-    reads = frozenset({COROSYNC, HA})
     traits = Traits(depends_on=("version",), edits_cluster_files=False)
 
     mode: str = "freeze"
@@ -148,7 +142,6 @@ class ArmHa(Procedure[Premise]):
     """
 
     name = "ha.arm"
-    reads = guest_state.READS | unsalvaged.READS | {COROSYNC, EVIDENCE, HELD_GUESTS}
     traits = Traits(step_guard=with_standby_gate)
 
     stated_off: tuple[tuple[str, str], ...] = field(default=(), metadata=stored_as("off"))

@@ -17,13 +17,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.facts.base import QUORUM
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.held import HELD_GUESTS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
-from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.features.guests.backup.other_site import require_not_held
 from pvefleet.features.guests.listing import match_guests
 from pvefleet.features.guests.needs import needs_from_config
@@ -63,7 +56,7 @@ class Premise:
 class _ManageGuests(Procedure[Premise]):
     """The base class of procedures that change HA resources. *guests* is a selector, as for ``guest.list``."""
 
-    reads = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION, HELD_GUESTS, TRANSFER_NETWORKS})
+    extra_reads = frozenset({QUORUM})
     traits = Traits(status_task="ha.status", step_guard=with_provider_gate)
 
     guests: str
@@ -202,7 +195,6 @@ class AddGuests(_ManageGuests):
     """
 
     name = "ha.add"
-    reads = _ManageGuests.reads | {PLUGIN_SHARING}
 
     state: str = ""
     options: tuple[tuple[str, str], ...] = ()

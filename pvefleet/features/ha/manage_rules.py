@@ -18,14 +18,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.facts.base import QUORUM
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.guests.room import ROOM
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
-from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.features.guests.sources.bandwidth import BANDWIDTH_LIMITS
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.copy_estimate import estimate_copy
 from pvefleet.features.guests.steps.downtime import LONG_SECONDS, restart_impact
@@ -67,7 +59,7 @@ class Premise:
 class ManagePlacement(Procedure[_P]):
     """The base class of procedures that change one HA rule or group, and so may move guests."""
 
-    reads = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION, ROOM, TRANSFER_NETWORKS, ZFS, BANDWIDTH_LIMITS})
+    extra_reads = frozenset({QUORUM})
     verb: ClassVar[Literal["create", "change", "remove"]]
     noun: ClassVar[Literal["rule", "group"]]
 

@@ -17,13 +17,14 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Revert, Step
+from pvefleet.facts.base import QUORUM
 from pvefleet.features.guests.locks.kinds import unlock_advice
 from pvefleet.features.guests.steps import guest_state, pending_imports
 from pvefleet.features.guests.steps.diagnosis import start_diagnosis
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import crm_commands, rule_steps
 from pvefleet.features.ha.forced_stop import shutdown_warning, state_change_impact
-from pvefleet.features.ha.recover_diagnosis import READS, StuckResource, diagnose_resource, smallest_relaxation
+from pvefleet.features.ha.recover_diagnosis import StuckResource, diagnose_resource, smallest_relaxation
 from pvefleet.features.ha.recover_methods import KEEP, RESTART, STOP, WIDEN, recovery_methods, relaxation_impact
 from pvefleet.features.ha.resource_steps import (
     DISABLED,
@@ -87,7 +88,7 @@ class RecoverGuest(Procedure[Premise]):
 
     name = "ha.recover"
     traits = Traits(is_rescue=True, status_task="ha.status")
-    reads = READS
+    extra_reads = frozenset({QUORUM})
 
     guest: str
     way: str

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from functools import partial
 
 from pvefleet.core.finding import Severity
 from pvefleet.engine.steps import ActionStep
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.section import Reads
 from pvefleet.features.guests.backup import standby
 from pvefleet.features.ha.disarm_steps import armed_model
 from pvefleet.features.ha.resource_steps import STARTED, settings_of
@@ -25,11 +23,10 @@ def started_by_armed_ha(cluster: Cluster) -> set[int]:
     return {resource.vmid for resource in resources.values() if settings_of(resource).state == STARTED}
 
 
-def with_standby_gate(step: ActionStep, observe: Callable[[Reads], Cluster], accepted: Collection[str]) -> ActionStep:
+def with_standby_gate(step: ActionStep, cluster: Cluster, accepted: Collection[str]) -> ActionStep:
     """Return *step* so that it is refused if it starts a guest that a standby has taken over since the plan."""
     if not step.id.startswith(("up/", "ha/arm")):
         return step
-    cluster = observe(standby.READS | {HA})
     # An unreadable standby would cost each gate a connection timeout, and the plan has stated that doubt.
     if set(cluster.standbys) <= standby.unread_standbys(cluster).keys():
         return step

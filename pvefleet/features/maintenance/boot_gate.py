@@ -20,7 +20,6 @@ from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.verdict import MET, Blocker, Verdict, unmet
 
-READS = checks.READS
 _GATE_TIMEOUT = 120.0
 
 
@@ -94,6 +93,6 @@ def problems_after_upgrade(outcome: Outcome[Any], nodes: Collection[str]) -> Ite
     if outcome.observe is None or outcome.reverted:
         return
     for node in sorted(nodes):
-        for finding in findings(outcome.observe(READS), (node,)):
+        for finding in findings(outcome.observe(checks.READS), (node,)):
             if finding.severity is not Severity.INFO:
                 yield node, finding

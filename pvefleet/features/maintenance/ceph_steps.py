@@ -15,7 +15,7 @@ from pvefleet.core.findings.drain import CEPH_STATUS_UNKNOWN
 from pvefleet.engine.commands import Command
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step, VerificationStep
 from pvefleet.facts.runs.held_run import RUNS
-from pvefleet.facts.storage.ceph import CEPH, CEPH_STOP, NOOUT_KEY
+from pvefleet.facts.storage.ceph import CEPH, NOOUT_KEY
 from pvefleet.model.ceph import faults as ceph_faults
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
@@ -23,8 +23,6 @@ from pvefleet.model.verdict import MET, Check, Verdict
 
 RECOVERY_READS = frozenset({CEPH, RUNS})
 """The sections that these steps read, as do the checks that wait for Ceph to be healthy again."""
-READS = RECOVERY_READS | {CEPH_STOP}
-"""The sections that the findings and :func:`ceph_can_spare` read."""
 
 _BLOCKING_FLAGS = ("noup", "norecover")
 """With one of these flags, the OSDs of a rebooted node never catch up."""

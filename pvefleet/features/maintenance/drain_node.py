@@ -15,6 +15,7 @@ from typing import ClassVar
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.finding import Finding
 from pvefleet.core.task_call import TaskCall
+from pvefleet.engine.demands import answer
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
@@ -31,7 +32,6 @@ from pvefleet.features.maintenance.drain_plan import (
 )
 from pvefleet.features.maintenance.guest_verdicts import guest_verdicts
 from pvefleet.features.maintenance.options import DrainOptions
-from pvefleet.features.migration.destination import PLAN_READS
 from pvefleet.features.migration.migrate_and_failback import migration_row
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import Check
@@ -69,7 +69,6 @@ class Drain(EmptyNode):
 
     name = "node.drain"
     traits = Traits(depends_on=("quorum", "version", "guest_processes"), stops_all=False, step_guard=with_provider_gate)
-    reads = PLAN_READS
 
     suspend_rules: bool = False
 
@@ -127,7 +126,7 @@ class Drain(EmptyNode):
                 insert = f"qm set {medium.vmid} --{medium.drive} {medium.name},media=cdrom"
                 yield native_step(text, insert, node=self.node)
         yield from stopped
-        if outcome.failed and outcome.observe and _is_empty(premise)(outcome.observe(unplanned_guests.READS)).final:
+        if outcome.failed and outcome.observe and answer(_is_empty(premise), outcome.observe).final:
             command = TaskCall(self.name, self.node, *self.drain_options.flags)
             yield from (pvefleet_step(f"drain the guests that are new on {self.node}", command), suggest(command))
 

@@ -25,7 +25,6 @@ from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import ActionStep, Step, StepWithGoal
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS, migrations_from
-from pvefleet.facts.section import Reads
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import disarm_steps
@@ -54,7 +53,6 @@ from pvefleet.features.maintenance.drain_plan import (
 )
 from pvefleet.features.maintenance.guest_verdicts import GuestVerdicts
 from pvefleet.features.maintenance.options import DrainOptions
-from pvefleet.features.migration.destination import PLAN_READS
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.nodes import next_boot
@@ -122,11 +120,6 @@ class Reboot(Procedure[Premise]):
     update: bool = False
     if_needed: bool = False
     suspend_rules: bool = False
-
-    @property
-    def reads(self) -> Reads:  # type: ignore[override]
-        """The package facts are read only with ``--update``: simulating an upgrade takes a second on each node."""
-        return PLAN_READS | ceph_steps.READS | boot_gate.READS | (update_need.READS if self.update else frozenset())
 
     @property
     def summary(self) -> str:

@@ -20,7 +20,6 @@ from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.maintenance import ceph_steps, node_outage, node_steps, stop_steps
 from pvefleet.features.maintenance.drain_node import EmptyNode
 from pvefleet.features.maintenance.drain_plan import DrainPlan
-from pvefleet.features.migration.destination import PLAN_READS
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import passes_or_is_obsolete
@@ -35,7 +34,6 @@ class Shutdown(EmptyNode):
     name = "node.shutdown"
     traits = node_outage.TRAITS
     powers_off: ClassVar[bool] = True
-    reads = PLAN_READS | ceph_steps.READS
 
     here: str = ""
     accepted: tuple[str, ...] = ()

@@ -35,7 +35,7 @@ from pvefleet.features.maintenance import ceph_steps, checks, node_steps, rule_s
 from pvefleet.features.maintenance.drain_plan import fails_back
 from pvefleet.features.maintenance.guest_verdicts import StoppedGuest
 from pvefleet.features.migration import migrate_and_failback
-from pvefleet.features.migration.destination import PLAN_READS, Migration, MigrationMode
+from pvefleet.features.migration.destination import Migration, MigrationMode
 from pvefleet.features.migration.migrate_and_failback import Migrate, migration_row
 from pvefleet.features.migration.plan import MigrationPlan, migration_plan
 from pvefleet.model.cluster import Cluster
@@ -103,7 +103,6 @@ class Undrain(Procedure[UndrainPlan]):
     """
 
     name = "node.undrain"
-    reads = PLAN_READS | ceph_steps.RECOVERY_READS
     traits = Traits(depends_on=("version",), stops_all=False)
 
     node: str

@@ -9,9 +9,6 @@ from functools import partial
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.formatting import selector_for
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.marks import GUEST_MARKS
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.guest_marks import lock_holding_tasks, marked_guest
 from pvefleet.features.migration.destination import Destination, Migration
@@ -19,7 +16,6 @@ from pvefleet.features.migration.plan import largest_first, place_guest
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Blocker, Verdict, blocked, unmet
 
-READS = frozenset({GUESTS, GUEST_MARKS, HA})
 _BULK_TASKS = ("stopall", "migrateall")
 
 

@@ -21,13 +21,11 @@ from pvefleet.engine.reports.runs import SKIPPED, Details
 from pvefleet.engine.steps import DecisionStep, Step
 from pvefleet.facts.host.next_boot import NEXT_BOOT, NextBoot
 from pvefleet.facts.host.upgrade import UPGRADE
-from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.maintenance import update_packages
 from pvefleet.features.maintenance.sources.packages import LISTS_AGE, PACKAGE_CHANGES, PACKAGES
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, failed_permanently, unmet
 
-READS = frozenset({PACKAGES, TASKS, UPGRADE, NEXT_BOOT, LISTS_AGE})
 _KERNEL_PACKAGE = re.compile(r"(?:proxmox|pve)-kernel-([0-9].*-pve)(?:-signed)?")
 _DECISION_TIMEOUT = 120.0
 

@@ -21,7 +21,9 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import expected_findings
+from pvefleet.engine.demands import answer
 from pvefleet.engine.expected_findings import Expected
+from pvefleet.engine.first_polls import first_poll
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
@@ -29,9 +31,7 @@ from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.steps import OnResume, Step, VerificationStep
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.host.services import HA_DAEMONS, SCHEDULER, UNIT_STATES, WEB_DAEMONS
-from pvefleet.facts.quorum.corosync import COROSYNC
+from pvefleet.facts.host.services import HA_DAEMONS, SCHEDULER, WEB_DAEMONS
 from pvefleet.features.corosync import restart_corosync
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
@@ -89,7 +89,6 @@ class Update(Procedure[UpdatePremise]):
     traits = Traits(
         depends_on=("quorum", "guest_processes", "ha.watchdog"), members_only=True, edits_cluster_files=False
     )
-    reads = update_need.READS | guest_state.READS | {COROSYNC, UNIT_STATES, GUEST_CONFIGS}
 
     nodes: tuple[str, ...]
     accepted: tuple[str, ...] = ()
@@ -223,7 +222,7 @@ class Update(Procedure[UpdatePremise]):
     def _advice_after_new_lists(self, outcome: Outcome[UpdatePremise]) -> Iterator[NextStep]:
         """Yield the fix for a corosync upgrade that only the new package lists have shown."""
         was_refused = not outcome.is_open and Phase.REFUSED in outcome.phases.values()
-        if was_refused and outcome.observe and self._armed_restarts(outcome.observe(self.reads)):
+        if was_refused and outcome.observe and answer(self._armed_restarts, outcome.observe, first_poll(self.name)):
             yield from (self._drain_fix, *run_next(self._drain_fix.command))
 
 

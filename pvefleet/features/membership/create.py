@@ -14,8 +14,6 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep
-from pvefleet.facts.quorum.preflight import PREFLIGHT
-from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.membership import join_checks as joining
 from pvefleet.features.membership import preflight
 from pvefleet.features.membership.join_scripts import member_options
@@ -40,7 +38,6 @@ class CreateCluster(Procedure[CreatePremise]):
     """Create a cluster whose only member is ``founder``."""
 
     name = "cluster.create"
-    reads = frozenset({PREFLIGHT, TASKS})
     traits = Traits(keeps_backup=True, next_task="cluster.preflight")
 
     founder: Candidate

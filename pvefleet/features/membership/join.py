@@ -29,12 +29,6 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
-from pvefleet.facts.quorum.preflight import PREFLIGHT
-from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.guests.rescue import start_command
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.membership import join_checks as joining
@@ -131,7 +125,6 @@ class JoinCluster(Procedure[JoinPremise]):
     """
 
     name = "cluster.join"
-    reads = frozenset({PREFLIGHT, TASKS, HA, TRANSFER_NETWORKS, GUEST_CONFIGS, REPLICATION})
     traits = Traits(depends_on=("preflight.authkey",), keeps_backup=True, next_task="cluster.status")
 
     joiners: tuple[Candidate, ...]

@@ -16,7 +16,7 @@ from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.node import VIA_LOCAL
 from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.runs.storage import PLAN_SECTIONS
+from pvefleet.engine.first_polls import first_poll
 from pvefleet.features.membership.candidates import founder_first, select_candidates, with_default_link
 from pvefleet.features.membership.create import CreateCluster
 from pvefleet.features.membership.join import JoinCluster, Transport
@@ -36,7 +36,7 @@ def create(fleet: Fleet, name: str, *, addresses: Sequence[str], votes: str) -> 
             hint=f"list the node under the cluster that you want to create: move it to [clusters.{name}.nodes]",
         )
     chosen = select_candidates((target,), addresses, votes=_parse_votes(votes, minimum=1))
-    polled = start_poll(fleet, CreateCluster.reads | PLAN_SECTIONS)()
+    polled = start_poll(fleet, first_poll(CreateCluster.name))()
     (founder,) = with_default_link(polled.facts, chosen)
     return ProcedureWithFacts(CreateCluster(founder), polled)
 
@@ -57,7 +57,7 @@ def join(
     if fingerprint and transport != Transport.API:
         raise UsageError("--fingerprint applies only to a join through the API", hint="add --transport api")
     require_cluster(fleet, to)
-    polled = start_poll(fleet, JoinCluster.reads | PLAN_SECTIONS)()
+    polled = start_poll(fleet, first_poll(JoinCluster.name))()
     if cluster_conf(polled.facts) is None:
         raise _no_cluster_error(fleet, polled.facts)
     # Ignore nodes in hosts.toml that have not joined yet and are not targets of this run.

@@ -24,8 +24,7 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionOptions, ActionStep, OnResume, Revert
-from pvefleet.facts.quorum.qnetd import KEY_TRANSFER_FILE, QNETD
-from pvefleet.facts.runs.detached import TASKS
+from pvefleet.facts.quorum.qnetd import KEY_TRANSFER_FILE
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.membership import qnetd_checks, removal
 from pvefleet.features.membership.qdevice_steps import (
@@ -83,7 +82,6 @@ class _QdeviceChange(Procedure[QdevicePremise]):
         qnetd: the IP address of the QNetd server; empty if there is no QDevice to remove.
     """
 
-    reads = frozenset({QNETD, TASKS})
     traits = Traits(keeps_backup=True, status_task="cluster.qdevice-status", next_task="cluster.qdevice-status")
 
     qnetd: str

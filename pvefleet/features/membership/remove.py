@@ -28,8 +28,6 @@ from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Revert, Step
-from pvefleet.facts.pve.mentions import MENTIONS
-from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.features.guests.provider_findings import planned_storage_findings, running_dependents
 from pvefleet.features.guests.providers import outage_of
 from pvefleet.features.guests.replicas import last_copy
@@ -51,7 +49,6 @@ from pvefleet.features.membership.remove_drain import (
     incoming_jobs,
     reversed_job_groups,
 )
-from pvefleet.features.migration.destination import READS
 from pvefleet.features.migration.migrate_and_failback import migration_row
 from pvefleet.features.replication.steps import OldJob
 from pvefleet.model.cluster import Cluster
@@ -123,7 +120,6 @@ class RemoveNode(Procedure[RemovePremise]):
     """
 
     name = "cluster.remove"
-    reads = READS | {EVIDENCE, MENTIONS}
     traits = Traits(keeps_backup=True, next_task="cluster.status", step_guard=with_provider_gate)
 
     nodes: tuple[str, ...]

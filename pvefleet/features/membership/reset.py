@@ -20,11 +20,9 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Step
 from pvefleet.facts.agent import alerts, black_box
-from pvefleet.facts.guests.machine_states import MACHINE_STATES
-from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.runs.detached import UNIT
+from pvefleet.facts.section import STANDBYS
 from pvefleet.features.access.prepare.local_key import KEYS_DIR
-from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.membership import kept_guests, reset_checks
 from pvefleet.features.membership.join_checks import JOIN_TASK
@@ -110,7 +108,7 @@ class ResetNode(Procedure[ResetPremise]):
     """
 
     name = "cluster.reset"
-    reads = RemoveNode.reads | standby.READS | {MACHINE_STATES, PREFLIGHT}
+    extra_reads = frozenset({STANDBYS})
     traits = Traits(keeps_backup=True, edits_cluster_files=False)
 
     node: str

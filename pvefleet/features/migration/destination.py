@@ -18,19 +18,11 @@ from pvefleet.core.findings.rescue import salvage_command
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.guests.held import HELD_GUESTS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.owed_starts import OWED_STARTS
-from pvefleet.facts.guests.room import ROOM
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
-from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.features.failover.decide import why_left_to_ha
 from pvefleet.features.failover.decision import Risk
 from pvefleet.features.failover.from_replica import ReplicaRecovery, is_left_alone_by_ha, plan_replica_recovery
 from pvefleet.features.guests import startup
 from pvefleet.features.guests.needs import Needs
-from pvefleet.features.guests.placement import transfer_fit
 from pvefleet.features.guests.placement.fit import Doubt, Fit, Need, Obstacle
 from pvefleet.features.guests.placement.migration_volumes import CopiedVolume, copied_volumes, fully_copied_disks
 from pvefleet.features.guests.placement.node_fit import (
@@ -41,13 +33,11 @@ from pvefleet.features.guests.placement.node_fit import (
     replication_job,
 )
 from pvefleet.features.guests.placement.prerequisites import replica_obstacles
-from pvefleet.features.guests.placement.replica_fit import REPLICA_READS, overwrite_findings, why_unsendable
+from pvefleet.features.guests.placement.replica_fit import overwrite_findings, why_unsendable
 from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.features.guests.placement.target_node import TargetNode, target_node
 from pvefleet.features.guests.placement.volume_fit import cloud_init_images, misplaced_disks
 from pvefleet.features.guests.replicas.jobs import quorate_view
-from pvefleet.features.guests.sources.bandwidth import BANDWIDTH_LIMITS
-from pvefleet.features.guests.steps import guest_lanes
 from pvefleet.features.guests.steps.copy_estimate import estimate_copy
 from pvefleet.features.guests.steps.downtime import CopyEstimate
 from pvefleet.features.replication import run_checks
@@ -62,10 +52,6 @@ from pvefleet.model.replicas.target_only import pool_of, unavailable_for_guest
 from pvefleet.model.replicas.unavailable_pools import UnavailablePool
 from pvefleet.model.runs.storage import write_problem_fix
 
-READS = frozenset({BANDWIDTH_LIMITS, GUESTS, HA, TRANSFER_NETWORKS, ROOM, *REPLICA_READS, *guest_lanes.READS})
-"""The sections needed to decide whether a guest can migrate to a node."""
-PLAN_READS = READS | transfer_fit.READS | {LOCAL_VOLUMES, HELD_GUESTS, OWED_STARTS}
-"""READS with the sections that are too slow for the gate of a step, or that only the advice needs."""
 GIB = 2**30
 
 

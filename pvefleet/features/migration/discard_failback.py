@@ -31,7 +31,6 @@ class DiscardFailback(Procedure[Premise]):
     """Forget that the selected guests came from the node *to*. Their replication jobs stay as they are."""
 
     name = "guest.failback --discard"
-    reads = owed.READS
     traits = Traits(members_only=True, next_task="cluster.status")
 
     to: str

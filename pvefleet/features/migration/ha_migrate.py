@@ -20,7 +20,7 @@ from pvefleet.features.guests.steps.downtime import impact_line, migration_impac
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.ha.forced_stop import shutdown_warning
 from pvefleet.features.ha.move_request import MIGRATE, RELOCATE, MoveRequest, Premise
-from pvefleet.features.migration.destination import PLAN_READS, Destination
+from pvefleet.features.migration.destination import Destination
 from pvefleet.features.migration.guest_remedies import obstacle_fix
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
@@ -37,7 +37,6 @@ _RELOCATE_FIX = (
 class _MoveGuest(Procedure[Premise]):
     """Move one guest to another node. *guest* is its VMID, its name or its HA service ID."""
 
-    reads = PLAN_READS
     traits = Traits(step_guard=with_provider_gate)
     verb: ClassVar[str]
 

@@ -28,8 +28,6 @@ from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.engine.steps import ActionStep, OnResume, Revert, Step
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import STALL_SECONDS, migrations_from
-from pvefleet.facts.guests.tasks import GUEST_TASKS
-from pvefleet.facts.pve.ha import HA_RECOVERIES
 from pvefleet.features.failover import from_replica
 from pvefleet.features.failover.data_loss import worst_loss
 from pvefleet.features.failover.from_replica import ReplicaRecovery
@@ -54,7 +52,7 @@ from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
 from pvefleet.features.ha import move_request
 from pvefleet.features.ha.move_request import MIGRATE, MoveRequest
-from pvefleet.features.migration.destination import PLAN_READS, Migration, MigrationMode
+from pvefleet.features.migration.destination import Migration, MigrationMode
 from pvefleet.features.migration.guest_remedies import migration_hint
 from pvefleet.features.migration.plan import MigrationPlan, migration_plan
 from pvefleet.features.migration.steps import clear_step, job_place, migration_succeeded, promise_of, target_gate
@@ -138,7 +136,6 @@ class Premise:
 class _MigrationProcedure(Procedure[Premise]):
     """The base of the three migration procedures. *to* is the target node, and *guests* is the selector."""
 
-    reads = PLAN_READS | {GUEST_TASKS}
     traits = Traits(
         stops_all=False,
         status_task="guest.list",
@@ -461,7 +458,6 @@ class Failback(_MigrationProcedure):
     """Migrate guests back to a node that has returned."""
 
     name = "guest.failback"
-    reads = _MigrationProcedure.reads | owed.READS | {HA_RECOVERIES}
     traits = replace(_MigrationProcedure.traits, depends_on=("replication.states",), next_task="replication.status")
     mode: ClassVar[MigrationMode] = MigrationMode.FAILBACK
     nothing_to_move: ClassVar[str] = (

@@ -13,12 +13,8 @@ from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.steps import ActionStep
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.pve.node_logins import REPLICATION
-from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
-from pvefleet.features.guests.placement import transfer_fit
 from pvefleet.features.guests.placement.replica_fit import (
-    REPLICA_READS,
     overwrite_findings,
     replica_fit_findings,
     run_loses_no_data,
@@ -69,7 +65,6 @@ class ApplyJobs(Procedure[ApplyPremise]):
     """
 
     name = "replication.apply"
-    reads = REPLICA_READS | transfer_fit.READS | {GUESTS, PLUGIN_SHARING}
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     entries: tuple[Declaration, ...]

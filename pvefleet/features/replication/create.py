@@ -14,9 +14,7 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.facts.pve.node_logins import REPLICATION
-from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
-from pvefleet.features.guests.placement import transfer_fit
-from pvefleet.features.guests.placement.replica_fit import REPLICA_READS, replica_fit_findings
+from pvefleet.features.guests.placement.replica_fit import replica_fit_findings
 from pvefleet.features.guests.placement.replica_space import usage_lines
 from pvefleet.features.guests.placement.transfer_fit import transfer_findings
 from pvefleet.features.guests.placement.volume_fit import missing_base_volumes
@@ -42,7 +40,6 @@ class CreateJob(Procedure[CreateJobPremise]):
     """Create a replication job."""
 
     name = "replication.create"
-    reads = REPLICA_READS | transfer_fit.READS | {PLUGIN_SHARING}
     traits = Traits(status_task="replication.status", next_task="replication.status --watch 10")
 
     guest: int

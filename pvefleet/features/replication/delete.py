@@ -12,9 +12,6 @@ from pvefleet.core.formatting import size
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
-from pvefleet.facts.agent.black_box import BLACK_BOX
-from pvefleet.facts.pve.ha import HA
-from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.replicas import jobs as replication_jobs
 from pvefleet.features.guests.replicas import last_copy
 from pvefleet.features.replication.steps import OldJob, RemovalMode, delete_step
@@ -55,7 +52,6 @@ class DeleteJob(Procedure[DeleteJobPremise]):
     """Remove a replication job. *how* determines what happens to its replica."""
 
     name = "replication.delete"
-    reads = REPLICA_READS | {HA, BLACK_BOX}
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     job: str

@@ -18,14 +18,10 @@ from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep, OnResume, Step, VerificationStep
 from pvefleet.engine.targets import job_targets
 from pvefleet.engine.transfer_watch import Transfers
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.transfers import TransferKind
-from pvefleet.facts.host.services import UNIT_STATES
 from pvefleet.facts.pve.node_logins import REPLICATION
-from pvefleet.features.guests.placement import transfer_fit
 from pvefleet.features.guests.placement.prerequisites import job_storage_obstacles
 from pvefleet.features.guests.placement.replica_fit import (
-    REPLICA_READS,
     deletion_notes,
     overwrite_findings,
     unusable_replica_findings,
@@ -65,7 +61,6 @@ class RunJob(Procedure[RunJobPremise]):
     """Run a replication job now."""
 
     name = "replication.run"
-    reads = REPLICA_READS | transfer_fit.READS | {GUESTS, UNIT_STATES}
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     job: str

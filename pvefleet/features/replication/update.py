@@ -16,13 +16,10 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import Revert
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.features.guests import rescue
-from pvefleet.features.guests.comparison.compare import VOLUME_READS, compare_with_config
+from pvefleet.features.guests.comparison.compare import compare_with_config
 from pvefleet.features.guests.comparison.findings import data_finding
 from pvefleet.features.guests.placement.replica_fit import (
-    REPLICA_READS,
     deletion_notes,
     overwrite_findings,
     replica_fit_findings,
@@ -60,7 +57,6 @@ class ChangeJobPremise:
 class _ChangeJob(Procedure[ChangeJobPremise]):
     """Base class of the procedures that change one job. The job must exist and must not be marked for removal."""
 
-    reads = frozenset({REPLICATION, GUEST_CONFIGS})
     traits = Traits(status_task="replication.status", next_task="replication.status")
 
     job: str
@@ -141,7 +137,6 @@ class DisableJob(Procedure[DisableJobsPremise]):
     """Disable the jobs whose comma-separated IDs are in *job*. Their replicas are no longer updated."""
 
     name = "replication.disable"
-    reads = _ChangeJob.reads
     traits = replace(_ChangeJob.traits, is_rescue=True)
 
     job: str
@@ -190,7 +185,6 @@ class EnableJob(_ChangeJob):
     """Enable a job, unless it would overwrite data that exists only on its target and that loss is not *accepted*."""
 
     name = "replication.enable"
-    reads = REPLICA_READS | VOLUME_READS
 
     accepted: tuple[str, ...] = ()
 

@@ -16,6 +16,7 @@ from pvefleet.core.inventory import Policy, node_key
 from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import journal_copies
+from pvefleet.engine.planning import plan_reads
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.section import Section
 from pvefleet.features.guests.sources.trials import RESTORE_TESTS
@@ -104,7 +105,7 @@ def _drill_site(fleet: Fleet, options: RestoreOptions) -> DrillReport:
     source = options.source
     assert source is not None
     reading = start_in_background(partial(read_source_guests, fleet, source))
-    reads = RestoreGuests(options, Choice(), key="").reads
+    reads = plan_reads(RestoreGuests(options, Choice(), key=""))
     facts = fleet.facts(RESTORE_TESTS, *(section for section in reads if isinstance(section, Section)))
     search = None
     # A search is refused if the standby's own guests are unknown. The report then says why they are.

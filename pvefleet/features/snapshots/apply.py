@@ -24,7 +24,7 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
-from pvefleet.facts.storage.volumes import VOLUMES
+from pvefleet.facts.base import QUORUM
 from pvefleet.features.guests.ceph_pools import full_pool_findings
 from pvefleet.features.guests.storages import guests_on_full_storage
 from pvefleet.features.guests.thin_pools import disk_writes, unwritable_pools_of
@@ -62,7 +62,7 @@ class ApplySnapshots(Procedure[Premise]):
 
     name = "snapshot.apply"
     # A generated name is not looked up on the disks.
-    reads = (CreateSnapshots.reads - {VOLUMES}) | PruneSnapshots.reads
+    extra_reads = frozenset({QUORUM})
     traits = Traits(
         stops_all=False,
         status_task="guest.list",

@@ -10,7 +10,7 @@ from pvefleet.cli.fleet import Fleet
 from pvefleet.cli.polling import start_poll
 from pvefleet.core.errors import UsageError
 from pvefleet.core.typed_time import parse_age
-from pvefleet.facts.runs.storage import PLAN_SECTIONS
+from pvefleet.engine.first_polls import first_poll
 from pvefleet.features.guests.selector import parse
 from pvefleet.features.guests.steps.guest_lanes import Limits
 from pvefleet.features.guests.unlock import RemoveLock
@@ -34,7 +34,7 @@ _RULES = ("last", "hourly", "daily", "weekly", "monthly")
 
 def create(fleet: Fleet, guests: str, name: str, *, label: str, wait: str, **options: Any) -> ProcedureWithFacts:
     """Return the procedure of ``snapshot.create``. *options* are fields of :class:`CreateSnapshots`."""
-    wait_for_facts = start_poll(fleet, CreateSnapshots.reads | PLAN_SECTIONS)
+    wait_for_facts = start_poll(fleet, first_poll(CreateSnapshots.name) | CreateSnapshots.extra_reads)
 
     # Imported here, so that the import overlaps with the poll.
     from pvefleet.cli.change import ProcedureWithFacts as Informed

@@ -25,17 +25,14 @@ from pvefleet.facts.base import NO_BASE, QUORUM
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
-from pvefleet.facts.guests.room import STORAGES
 from pvefleet.facts.section import Section
-from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.ceph_pools import full_pool_findings
 from pvefleet.features.guests.selection import SelectedGuests, require_guest_list, select_guests
-from pvefleet.features.guests.sources.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.features.guests.steps import guest_marks
 from pvefleet.features.guests.steps.diagnosis import guest_diagnosis
-from pvefleet.features.guests.steps.guest_lanes import READS, TASK_SECONDS, Limits, PlacedGuest, place_of
+from pvefleet.features.guests.steps.guest_lanes import TASK_SECONDS, Limits, PlacedGuest, place_of
 from pvefleet.features.guests.storages import full_storage_findings
 from pvefleet.features.guests.thin_pools import disk_writes, unwritable_pool_findings
 from pvefleet.features.snapshots import snapshot_guests
@@ -44,7 +41,6 @@ from pvefleet.features.snapshots.node_tasks import queue_snapshot
 from pvefleet.features.snapshots.prerequisites import creation_obstacles, name_conflicts_on_disk
 from pvefleet.features.snapshots.saved_ram import can_save_ram, memory_findings, saved_memory
 from pvefleet.features.snapshots.snapshot_guests import finding_for_guests
-from pvefleet.features.snapshots.sources.qemu_versions import QEMU_VERSIONS
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.runs import detached_tasks as detached
@@ -81,13 +77,7 @@ class CreateSnapshots(Procedure[Premise]):
     """
 
     name = "snapshot.create"
-    reads = frozenset(
-        {
-            *(QUORUM, GUEST_CONFIGS, GUESTS),
-            *(REPLICATION_CONFIG, STORAGES, ZFS, QEMU_VERSIONS, MAPPED_DEVICES, VOLUMES, FULL_CEPH_POOLS),
-            *READS,
-        }
-    )
+    extra_reads = frozenset({QUORUM, VOLUMES})
     traits = Traits(stops_all=False, status_task="guest.list")
 
     guests: str

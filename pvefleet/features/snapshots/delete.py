@@ -9,6 +9,7 @@ from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import listed, named
 from pvefleet.core.task_call import TaskCall
+from pvefleet.facts.base import QUORUM
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.features.snapshots.deletion import Premise, SnapshotDeletion
 from pvefleet.model.cluster import Cluster
@@ -20,7 +21,7 @@ class DeleteSnapshots(SnapshotDeletion):
     """Delete the named snapshot from each guest that has it."""
 
     name = "snapshot.delete"
-    reads = SnapshotDeletion.reads | {VOLUMES}
+    extra_reads = frozenset({QUORUM, VOLUMES})
 
     snapshot: str
 

@@ -12,20 +12,13 @@ from pvefleet.core.formatting import count, listed
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.facts.base import QUORUM
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.replicas import lost_disks
 from pvefleet.features.guests.replicas.lost_disks import WithoutDisks
 from pvefleet.features.guests.selection import SelectedGuests, require_guest_list, select_guests
-from pvefleet.features.guests.steps.guest_lanes import READS, Limits
+from pvefleet.features.guests.steps.guest_lanes import Limits
 from pvefleet.features.snapshots import delete_checks, snapshot_guests
 from pvefleet.features.snapshots.delete_steps import GuestDeletions, deletion_steps, plan_deletions, read_only_pools
 from pvefleet.features.snapshots.snapshot_guests import finding_for_guests
-from pvefleet.features.snapshots.sources.qemu_versions import QEMU_VERSIONS
-from pvefleet.features.snapshots.sources.zfs_references import ZFS_REFERENCES
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
@@ -64,9 +57,7 @@ class SnapshotDeletion(Procedure[Premise]):
         accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
 
-    reads = frozenset(
-        {QUORUM, GUEST_CONFIGS, GUESTS, REPLICATION, ZFS, ZFS_REFERENCES, QEMU_VERSIONS, MAPPED_DEVICES, *READS}
-    )
+    extra_reads = frozenset({QUORUM})
     traits = Traits(stops_all=False, status_task="guest.list", next_task="snapshot.list")
 
     guests: str

@@ -25,16 +25,7 @@ from pvefleet.engine.steps import ActionStep, OnResume
 from pvefleet.engine.targets import Access, Target
 from pvefleet.engine.transfer_watch import Transfers
 from pvefleet.facts.base import NO_BASE
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.held import HELD_GUESTS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.replication import REPLICATION as REPLICATION_SECTION
 from pvefleet.facts.guests.transfers import TransferKind
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
-from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
-from pvefleet.facts.storage.volumes import VOLUMES
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.backup.other_site import require_not_held
 from pvefleet.features.guests.ceph_pools import full_pool_findings
 from pvefleet.features.guests.locks.removal import unlock_command
@@ -42,10 +33,9 @@ from pvefleet.features.guests.placement.fit import Need, Obstacle
 from pvefleet.features.guests.provider_findings import guest_stop_findings, guest_stop_impact
 from pvefleet.features.guests.replicas.snapshot_disks import jobs_of
 from pvefleet.features.guests.selection import select_single_guest
-from pvefleet.features.guests.sources.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.features.guests.steps import guest_marks, guest_state
 from pvefleet.features.guests.steps.diagnosis import guest_diagnosis
-from pvefleet.features.guests.steps.guest_lanes import READS, TASK_SECONDS, PlacedGuest
+from pvefleet.features.guests.steps.guest_lanes import TASK_SECONDS, PlacedGuest
 from pvefleet.features.guests.steps.pending_imports import blocking_import_findings, with_import_gate
 from pvefleet.features.guests.steps.provider_gate import with_provider_gate
 from pvefleet.features.guests.steps.start_stop import hard_stop_step
@@ -73,8 +63,6 @@ from pvefleet.features.snapshots.rollback_checks import (
     snapshot_datasets,
     why_disks_unread,
 )
-from pvefleet.features.snapshots.sources.qemu_versions import QEMU_VERSIONS
-from pvefleet.features.snapshots.sources.zfs_references import ZFS_REFERENCES
 from pvefleet.model import cluster_health
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import PROGRAMS, TYPE_LABELS, Guest, GuestState
@@ -137,20 +125,6 @@ class RollbackGuest(Procedure[Premise]):
     traits = Traits(
         depends_on=("guest_processes",), status_task="guest.list", next_task="guest.list", step_guard=with_provider_gate
     )
-    reads = frozenset(
-        {
-            GUEST_CONFIGS,
-            GUESTS,
-            HA,
-            REPLICATION_SECTION,
-            ZFS,
-            ZFS_REFERENCES,
-            VOLUMES,
-            HELD_GUESTS,
-            TRANSFER_NETWORKS,
-            *READS,
-        }
-    ) | {QEMU_VERSIONS, MAPPED_DEVICES, FULL_CEPH_POOLS}
 
     guest: str
     snapshot: str

@@ -6,10 +6,6 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from pvefleet.facts.base import QUORUM
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.held import HELD_GUESTS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.features.guests.steps.guest_lanes import READS
 from pvefleet.features.guests.unlock import RemoveLock
 
 
@@ -19,4 +15,4 @@ class UnlockGuest(RemoveLock):
 
     name = "snapshot.unlock"
     any_lock: ClassVar[bool] = False
-    reads = frozenset({QUORUM, GUESTS, GUEST_CONFIGS, HELD_GUESTS, *READS})
+    extra_reads = frozenset({QUORUM})

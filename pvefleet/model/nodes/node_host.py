@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from pvefleet.facts.agent.black_box import LastSeen
+from pvefleet.facts.agent.black_box import BLACK_BOX, LastSeen
 from pvefleet.facts.agent.boot_records import BOOT_RECORDS
 from pvefleet.facts.cluster_facts import NodeFacts
+from pvefleet.facts.demand import ask
 from pvefleet.facts.guests.room import HOST_RESOURCES, DeviceMapping, HostResources
 from pvefleet.facts.host.firewall import FIREWALL, Firewall
 from pvefleet.facts.host.network import NETWORK, NetworkFiles
@@ -56,6 +57,12 @@ class NodeHost(NodeFacts):
     def published_usage(self) -> Seen[Statistics]:
         """The usage of the CPUs and storages according to pvestatd."""
         return self[STATISTICS]
+
+    @property
+    def agent_version(self) -> str:
+        """The version of the node's agent; empty if none was found."""
+        ask(BLACK_BOX)
+        return self.agent.version if self.agent else ""
 
     @property
     def black_box(self) -> Seen[tuple[LastSeen, ...]]:

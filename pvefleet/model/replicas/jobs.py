@@ -17,7 +17,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.demand import if_polled
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG, HeldSnapshot, JobsFile, NodeZone
-from pvefleet.facts.guests.room import ROOM
+from pvefleet.facts.guests.room import ROOM, STORAGES
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.storage.plugin_sharing import PLUGIN_SHARING
 from pvefleet.model.authority import nodes_by_authority
@@ -203,7 +203,7 @@ def storages_by_id(facts: ClusterFacts, storages: Sequence[Storage]) -> Mapping[
     """Return *storages* by ID. ROOM or PLUGIN_SHARING also shows whether a third-party storage is shared."""
     with if_polled():
         answers: list[Mapping[str, bool] | None] = [
-            node[ROOM].sharing for node in facts.responding_nodes if ROOM in node.sections
+            node[ROOM].sharing for node in facts.responding_nodes if node.sections & {ROOM, STORAGES}
         ]
     if not any(answers) and any(storage.type not in known_types() for storage in storages):
         answers = [node[PLUGIN_SHARING].or_none for node in facts.responding_nodes]

@@ -24,6 +24,7 @@ from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.state.replication import DAY
 from tests.support.in_memory.world import World
 from tests.support.pasting import refusals_for_command
+from tests.support.plans import facts_for
 
 Change = Callable[[World], object]
 ZFS_DISK = "scsi0: local-zfs:vm-{}-disk-0\n"
@@ -144,7 +145,7 @@ def test_fix_for_a_locked_guest_in_a_cluster_shutdown_plan_is_accepted_while_a_n
     world.vm(105, "pve02", f"lock: {lock}\n", status="running")
     world.kill("pve03")
 
-    plan = planning.plan(ShutdownCluster(), world.facts(*ShutdownCluster.reads), ()).report
+    plan = planning.plan(ShutdownCluster(), facts_for(ShutdownCluster(), world), ()).report
 
     (locked,) = (finding for finding in plan.findings if finding.code == "SIT-E-0003")
     assert locked.commands[0] == "fab guest.unlock 105"
@@ -178,7 +179,7 @@ def test_migration_fix_advises_disabling_failback_only_for_a_non_strict_affinity
     world, move = make_drain_world(), MigrateGuest("103", "pve01")
     world.node_affinity("home", "vm:103", "pve02", strict=strict)
 
-    assert fix_of(tuple(move.findings(world.facts(*move.reads))), "DRN-W-0008").endswith(command)
+    assert fix_of(tuple(move.findings(facts_for(move, world))), "DRN-W-0008").endswith(command)
 
 
 def test_fix_for_a_refused_ssh_connection_advises_starting_sshd_at_the_console() -> None:
@@ -200,6 +201,6 @@ def test_corosync_restart_advises_qdevice_setup_if_none_exists_and_a_status_chec
 ) -> None:
     world = make_empty_world(2)
     world.device = device
-    findings = tuple(RestartCorosync().findings(world.facts(*RestartCorosync.reads)))
+    findings = tuple(RestartCorosync().findings(facts_for(RestartCorosync(), world)))
 
     assert fix_of(findings, "RST-W-0002").endswith(command)

@@ -10,6 +10,7 @@ import pytest
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.planning import plan_reads
 from pvefleet.facts.storage.plugin_sharing import PRINT_SHARING, read_sharing, without_sharing
 from pvefleet.features.failover.decide import FailoverOptions, decide_failover
 from pvefleet.features.guests.placement.node_fit import can_migrate
@@ -46,7 +47,7 @@ def with_plugin(world: World, *, option: str = "", answer: str = "") -> World:
     ],
 )
 def test_a_migration_follows_the_answer_of_proxmox_and_then_storage_cfg(option: str, answer: str, why: str) -> None:
-    facts = with_plugin(make_empty_world(), option=option, answer=answer).facts(*Migrate.reads)
+    facts = with_plugin(make_empty_world(), option=option, answer=answer).facts(*plan_reads(Migrate))
 
     fit = can_migrate(facts, facts.guests_by_vmid[100], "pve03")
 
@@ -54,7 +55,7 @@ def test_a_migration_follows_the_answer_of_proxmox_and_then_storage_cfg(option: 
 
 
 def test_a_migration_is_refused_until_the_unknown_sharing_is_accepted() -> None:
-    facts, procedure = with_plugin(make_empty_world()).facts(*Migrate.reads), Migrate("pve03", "100")
+    facts, procedure = with_plugin(make_empty_world()).facts(*plan_reads(Migrate)), Migrate("pve03", "100")
 
     assert planning.plan(procedure, facts, ()).report.refusals == ("FOV-W-0026:pve03",)
     assert planning.plan(procedure, facts, (Accept("FOV-W-0026", "pve03", "it is a SAN"),)).report.refusals == ()
@@ -75,7 +76,7 @@ def test_a_failover_leaves_a_guest_only_if_its_storage_is_known_to_be_local(
 
 
 def test_a_joining_node_is_not_assumed_to_have_the_disks_on_a_storage_of_unknown_sharing() -> None:
-    facts = with_plugin(make_empty_world()).facts(*Migrate.reads)
+    facts = with_plugin(make_empty_world()).facts(*plan_reads(Migrate))
 
     (guest,) = former_guests(facts, facts.node("pve02"), facts.responding_nodes)
 

@@ -20,6 +20,7 @@ from pvefleet.features.certificates.sources.acme import PRODUCTION, STAGING
 from tests.support.certificate_stage import make_certificate_stage
 from tests.support.certificates import CUSTOM_CERTIFICATE, openssl_output
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 ACME = f"account staging {STAGING}\naccount default {PRODUCTION}\nplugin dns cloudflare\napi cf\n"
 NAME = "pve01.example.com"
@@ -42,7 +43,7 @@ def make_world(settings: str = "", issuer: str = "") -> World:
 
 
 def plan(procedure: Any, world: World, *accepts: Accept) -> PlanReport:
-    return planning.plan(procedure, world.facts(*procedure.reads), accepts).report
+    return planning.plan(procedure, facts_for(procedure, world, accepts), accepts).report
 
 
 def order(account: str = "", **domains: str) -> OrderCertificate:
@@ -128,7 +129,7 @@ def test_acme_plugin_secrets_are_stored_only_in_pmxcfs_and_removed_by_undo(tmp_p
         on_disk = (str(path.relative_to(stage.root)) for path in files)
         return [*in_pmxcfs, *(path for path in on_disk if not path.startswith("pve/"))]
 
-    assert runs.start(planning.plan(plugin, site.observe(plugin.reads), ()), site, RUN).state is RunState.DONE
+    assert runs.start(planning.plan(plugin, facts_for(plugin, site), ()), site, RUN).state is RunState.DONE
     assert files_with_secret() == ["pve/priv/acme-plugins/new"]
 
     (known_run,) = journal_copies.read_runs(site).runs
@@ -145,7 +146,7 @@ def test_acme_registration_with_external_account_binding_stores_the_key_nowhere(
         account="bound", contact="a@example.com", directory="https://ca.example.com/acme", eab="eab.txt"
     )
     site = replace(stage.process("one").run_context(), read_secret=lambda _name: b"key-id\nswordfish\n")
-    planned = planning.plan(registration, site.observe(registration.reads), ())
+    planned = planning.plan(registration, facts_for(registration, site), ())
 
     report = runs.start(planned, site, RUN)
 
@@ -168,7 +169,7 @@ def test_acme_registration_is_refused_unless_the_ca_is_known_to_use_the_binding(
     )
     site = replace(stage.process("one").run_context(), read_secret=lambda _name: b"key-id\nswordfish\n")
 
-    report = runs.start(planning.plan(registration, site.observe(registration.reads), ()), site, RUN)
+    report = runs.start(planning.plan(registration, facts_for(registration, site), ()), site, RUN)
 
     assert report.state is RunState.REFUSED, report.steps
     assert reason in report.steps[0].why

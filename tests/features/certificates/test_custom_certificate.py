@@ -23,6 +23,7 @@ from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.certificates import fingerprint
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.tls import write_self_signed
 
 RUN = "20261121-032104-0001"
@@ -42,7 +43,7 @@ def set_on_pve02(pem: str) -> SetCertificate:
 
 def run(process: Process, procedure: Any, key: str = "") -> RunReport:
     site = with_key(process, key)
-    plan = planning.plan(procedure, site.observe(procedure.reads), ())
+    plan = planning.plan(procedure, facts_for(procedure, site), ())
     assert plan.report.refusals == ()
     return runs.start(plan, site, RUN)
 
@@ -123,7 +124,7 @@ def test_undoing_cert_delete_restores_the_custom_certificate_from_the_backup_on_
         (backup / f"pveproxy-ssl.{kind}").write_text(stage.world.shared.files[f"nodes/pve02/pveproxy-ssl.{kind}"])
     stage.world["pve02"].ignores_reload = True
     site = stage.process("two").run_context()
-    plan = planning.plan(DELETE_ON_PVE02, site.observe(DELETE_ON_PVE02.reads), ())
+    plan = planning.plan(DELETE_ON_PVE02, facts_for(DELETE_ON_PVE02, site), ())
     assert runs.start(plan, site, "20261121-032204-0002").state is RunState.STUCK
     stage.world["pve02"].ignores_reload = False
 
@@ -141,6 +142,6 @@ def test_undoing_cert_delete_restores_the_custom_certificate_from_the_backup_on_
 def test_cert_delete_has_nothing_to_do_on_a_node_without_a_custom_certificate(tmp_path: Path) -> None:
     site = make_certificate_stage(tmp_path / "stage").process("one").run_context()
 
-    report = planning.plan(DELETE_ON_PVE02, site.observe(DELETE_ON_PVE02.reads), ()).report
+    report = planning.plan(DELETE_ON_PVE02, facts_for(DELETE_ON_PVE02, site), ()).report
     assert (report.steps, report.refusals, report.exit_code) == ((), (), 0)
     assert report.idle == "pve02 has no custom certificate"

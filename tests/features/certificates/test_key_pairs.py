@@ -20,6 +20,7 @@ from tests.support.certificate_stage import make_certificate_stage
 from tests.support.certificates import CA_CERTIFICATE, CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output
 from tests.support.in_memory.world import World
 from tests.support.local_sources import run_sources
+from tests.support.plans import facts_for
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 CA_KEY_MISSING = (0, f"ca missing {CA_CERTIFICATE} {key_pairs.CA_KEY}\n", "")
@@ -111,6 +112,6 @@ def test_a_renewal_without_the_ca_key_is_refused(tmp_path: Path) -> None:
     procedure = RenewCertificates()
 
     with pytest.raises(Refused, match=r"pve-root-ca\.key is missing.*--authority"):
-        runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
+        runs.start(planning.plan(procedure, facts_for(procedure, site), ()), site, "20261121-032104-0001")
 
     assert stage.world.fingerprint_of("pve01", NODE_CERTIFICATE) == before

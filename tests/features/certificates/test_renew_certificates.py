@@ -24,6 +24,7 @@ from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.certificates import file_of
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 ALL = RenewCertificates()
@@ -31,7 +32,7 @@ NODES = ("pve01", "pve02", "pve03")
 
 
 def planned(process: Process, procedure: RenewCertificates) -> planning.Planned:
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
 
 def start(process: Process, procedure: RenewCertificates = ALL) -> RunReport:

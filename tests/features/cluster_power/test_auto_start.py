@@ -17,6 +17,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import journal_copies
 from pvefleet.engine.journal import FORMAT, Entry, Header, run_state
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import PlanReport, RunReport, RunState
 from pvefleet.facts.agent.black_box import LastGuest, LastSeen
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, MARKER_FILE, MAX_WAIT_HOURS
@@ -196,7 +197,7 @@ def test_auto_start_without_an_agent_blocks_a_regular_shutdown_but_not_an_emerge
     stage = make_site_stage(tmp_path)
 
     assert plan(stage, ShutdownCluster(NODES, auto_start=True)).refusals == ("SIT-W-0021:lab",)
-    (finding,) = shutdown_marker.auto_start_findings(stage.world.facts(*ShutdownCluster.reads))
+    (finding,) = shutdown_marker.auto_start_findings(stage.world.facts(*plan_reads(ShutdownCluster)))
     assert not finding.acceptable
 
 

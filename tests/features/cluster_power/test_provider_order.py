@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.features.cluster_power import start_readiness
 from pvefleet.features.cluster_power.cluster_steps import wait_for_storages_step
@@ -16,6 +17,7 @@ from pvefleet.features.cluster_power.startup_order import ClusterGuest, group_na
 from tests.support.drain_stage import SHARED_DISK_CONF
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.providers import add_server_vm, serve_nas_from_pve02
 from tests.support.scenarios.drain import run
 from tests.support.scenarios.drain_shutdown_cluster import SHUTDOWN, make_cluster_start
@@ -64,7 +66,9 @@ def test_provider_starts_before_the_provider_that_has_a_disk_on_its_storage() ->
     world.storage_cfg += "\npbs: backup\n\tserver 192.0.2.50\n\tcontent backup\n"
     world.vm(140, "pve01", f"{SHARED_DISK_CONF.format(140)}ipconfig0: ip=192.0.2.50/24\n", status="running")
 
-    guests = with_provider_levels(world.facts(*ShutdownCluster.reads), (*GUESTS, ClusterGuest(140, "qemu", "pve01")))
+    guests = with_provider_levels(
+        world.facts(*plan_reads(ShutdownCluster)), (*GUESTS, ClusterGuest(140, "qemu", "pve01"))
+    )
 
     assert [[guest.vmid for guest in group.guests] for group in start_groups(guests)] == [[150], [140], [100]]
 
@@ -74,7 +78,7 @@ def test_guests_of_an_older_journal_keep_their_step_ids() -> None:
 
 
 def test_node_that_serves_a_storage_is_powered_off_last() -> None:
-    facts = serve_nas_from_pve02(make_site_world()).facts(*ShutdownCluster.reads)
+    facts = serve_nas_from_pve02(make_site_world()).facts(*plan_reads(ShutdownCluster))
 
     assert SHUTDOWN.premise(facts).turns == (("pve01", "pve03"), ("pve02",))
 
@@ -95,7 +99,7 @@ def test_emergency_shutdown_tells_the_nodes_which_guest_is_a_provider_and_is_not
     world = add_server_vm(make_site_world())
     procedure = EmergencyShutdown(tuple(world.listed), 300)
 
-    planned = plan_emergency(procedure, world.facts(*procedure.reads))
+    planned = plan_emergency(procedure, facts_for(procedure, world))
 
     assert planned.report.refusals == ()
     assert procedure.order(planned.premise).providers == {"150": (1, ("nas",))}

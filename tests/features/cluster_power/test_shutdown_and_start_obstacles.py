@@ -8,11 +8,13 @@ import pytest
 
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.features.ha.disarm import DisarmHa
 from pvefleet.features.maintenance import unplanned_guests
 from pvefleet.model.verdict import first_unmet
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.drain_shutdown_cluster import SHUTDOWN, SITE_PLACEMENT, make_cluster_start
 from tests.support.site_stage import all_nodes_are_off, make_site_stage, site_after_power_on, switch_on
@@ -27,7 +29,7 @@ def stage(tmp_path: Path) -> Stage:
 def test_an_open_node_shell_blocks_neither_a_shutdown_nor_a_reboot(tmp_path: Path, task: str, blocks: bool) -> None:
     stage = site_after_power_on(tmp_path)
     stage.world.task("pve03", task, "")
-    facts = stage.process("one").run_context().observe(SHUTDOWN.reads)
+    facts = facts_for(SHUTDOWN, stage.process("one").run_context())
 
     assert ("SIT-E-0002:pve03" in plan(stage, SHUTDOWN).refusals) is blocks
     assert unplanned_guests.nothing_runs(facts, node="pve03").met is not blocks
@@ -37,7 +39,11 @@ def test_an_open_node_shell_blocks_neither_a_shutdown_nor_a_reboot(tmp_path: Pat
 def test_cluster_shutdown_disarms_ha_when_a_dead_node_is_accepted(stage: Stage) -> None:
     stage.world.die("pve03")
     context = stage.process("one").run_context()
-    planned = planning.plan(SHUTDOWN, context.observe(SHUTDOWN.reads), (Accept("SIT-W-0001", "pve03", "dead"),))
+    planned = planning.plan(
+        SHUTDOWN,
+        facts_for(SHUTDOWN, context, (Accept("SIT-W-0001", "pve03", "dead"),)),
+        (Accept("SIT-W-0001", "pve03", "dead"),),
+    )
     assert planned.report.refusals == ()
 
     report = runs.start(planned, context, "20261121-032104-0001")
@@ -84,11 +90,11 @@ def test_ha_is_not_disarmed_while_an_unreachable_node_is_still_a_member(stage: S
 def test_ha_disarm_stops_if_a_dead_node_returns_after_planning(stage: Stage) -> None:
     stage.world.die("pve03")
     observe = stage.process("one").run_context().observe
-    (step,) = planning.plan(DisarmHa(), observe(DisarmHa.reads), ()).lanes[0].steps
+    (step,) = planning.plan(DisarmHa(), observe(plan_reads(DisarmHa)), ()).lanes[0].steps
 
     switch_on(stage, "pve03")
 
-    assert first_unmet(step.gate, observe(DisarmHa.reads)).why == "pve03 is no longer offline"
+    assert first_unmet(step.gate, observe(plan_reads(DisarmHa))).why == "pve03 is no longer offline"
 
 
 @pytest.mark.slow
@@ -114,7 +120,7 @@ def test_before_pve_9_2_a_dead_or_drained_node_blocks_neither_cluster_shutdown_n
     stage.world.die("pve03") if state == "dead" else stage.world.maintenance("pve03")
     accepts = (Accept("SIT-W-0001", "pve03", "dead"),) if state == "dead" else ()
     context = stage.process("one").run_context()
-    planned = planning.plan(SHUTDOWN, context.observe(SHUTDOWN.reads), accepts)
+    planned = planning.plan(SHUTDOWN, facts_for(SHUTDOWN, context, accepts), accepts)
     assert planned.report.refusals == ()
 
     report = runs.start(planned, context, "20261121-032104-0001")

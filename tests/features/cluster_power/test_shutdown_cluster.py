@@ -8,6 +8,7 @@ import pytest
 
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.features.cluster_power.cluster_command import last_shutdown
 from pvefleet.features.cluster_power.shutdown_cluster import ShutdownCluster
@@ -17,6 +18,7 @@ from tests.support.ceph_model import Ceph
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.drain_shutdown_cluster import NODES, SHUTDOWN, SITE_PLACEMENT, make_cluster_start
 from tests.support.site_stage import all_nodes_are_off, make_site_stage, switch_on
@@ -82,7 +84,7 @@ def test_cluster_start_planned_while_pmxcfs_is_read_only_still_plans_to_arm_ha(s
     for node in stage.world.nodes.values():
         node.pmxcfs = "read-only"
 
-    premise = make_cluster_start(stage).premise(stage.process("early").run_context().observe(StartCluster.reads))
+    premise = make_cluster_start(stage).premise(stage.process("early").run_context().observe(plan_reads(StartCluster)))
 
     assert premise.through == "pve01"
 
@@ -155,7 +157,7 @@ def test_cluster_shutdown_powers_off_ceph_monitors_late_and_the_local_node_last(
     with_ceph(stage, "pve02")
     shutdown = ShutdownCluster(nodes=NODES, here="pve01")
 
-    planned = planning.plan(shutdown, stage.process("one").run_context().observe(SHUTDOWN.reads), ())
+    planned = planning.plan(shutdown, facts_for(SHUTDOWN, stage.process("one").run_context()), ())
 
     assert planned.premise.turns == (("pve03",), ("pve02",), ("pve01",))
 
@@ -259,7 +261,7 @@ def test_cluster_start_with_an_accepted_missing_node_starts_guests_but_does_not_
 
     process = stage.process("two")
     accept = Accept("SIT-W-0001", "pve03", "its power supply is dead")
-    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), (accept,))
+    planned = planning.plan(procedure, facts_for(procedure, process.run_context(), (accept,)), (accept,))
     report = runs.start(planned, process.run_context(), "20261121-032104-0002")
 
     assert running_guests(stage).keys() == {100, 102, 110}
@@ -277,7 +279,7 @@ def test_cluster_start_removes_the_lock_of_a_shutdown_that_was_resumed_during_th
 
     stage = make_site_stage(tmp_path)
     process = stage.process("one", on_kill_point=kill_after_first_power_off)
-    planned = planning.plan(SHUTDOWN, process.run_context().observe(SHUTDOWN.reads), ())
+    planned = planning.plan(SHUTDOWN, facts_for(SHUTDOWN, process.run_context()), ())
     with pytest.raises(Killed):
         runs.start(planned, process.run_context(), "20261121-032104-0001")
     resume_open_run(stage.process("two"), ShutdownCluster)
@@ -292,7 +294,7 @@ def test_cluster_start_removes_the_lock_of_a_shutdown_that_was_resumed_during_th
 @pytest.mark.sweep
 def test_resumed_cluster_shutdown_and_later_start_restore_all_guests_at_every_kill_point(tmp_path: Path) -> None:
     def begin(process: Process) -> None:
-        planned = planning.plan(SHUTDOWN, process.run_context().observe(SHUTDOWN.reads), ())
+        planned = planning.plan(SHUTDOWN, facts_for(SHUTDOWN, process.run_context()), ())
         runs.start(planned, process.run_context(), "20261121-032104-0001")
 
     def check(stage: Stage, kill_point: int) -> None:
@@ -330,7 +332,7 @@ def test_resumed_cluster_start_starts_each_guest_once_at_every_kill_point(tmp_pa
     def begin(process: Process) -> None:
         stage = process.stage
         procedure = make_cluster_start(stage)
-        planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+        planned = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
         runs.start(planned, process.run_context(), "20261121-032104-0002")
 
     def check(stage: Stage, kill_point: int) -> None:

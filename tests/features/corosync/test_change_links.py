@@ -21,6 +21,7 @@ from tests.support import kill_sweep
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.scenarios.corosync_change_links import (
     CHANGES,
     NEW_ADDRESSES,
@@ -39,7 +40,7 @@ def change(request: pytest.FixtureRequest) -> LinkChangeCase:
 
 
 def plan_change(process: Process, change: LinkChangeCase) -> planning.Planned:
-    return planning.plan(change.procedure, process.run_context().observe(change.procedure.reads), ())
+    return planning.plan(change.procedure, facts_for(change.procedure, process.run_context()), ())
 
 
 def start(process: Process, change: LinkChangeCase) -> RunReport:

@@ -18,6 +18,7 @@ from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.scenarios.corosync_change_links import (
     RECONNECT,
     change_both_copies,
@@ -32,12 +33,12 @@ ADD_LINK = f"{PROGRAM} cluster.add-link --link 1 --address pve01=10.78.0.1 --add
 
 
 def plan(world: World, *accepts: Accept, procedure: AddLink = RECONNECT) -> PlanReport:
-    return planning.plan(procedure, world.facts(*procedure.reads), accepts).report
+    return planning.plan(procedure, facts_for(procedure, world, accepts), accepts).report
 
 
 def start(process: Process) -> RunReport:
     context = process.run_context()
-    planned = planning.plan(RECONNECT, context.observe(RECONNECT.reads), ())
+    planned = planning.plan(RECONNECT, facts_for(RECONNECT, context), ())
     assert not planned.report.refusals
     return runs.start(planned, context, RUN)
 

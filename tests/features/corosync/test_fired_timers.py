@@ -21,6 +21,7 @@ from pvefleet.features.corosync.test_link import TestLink as LinkTest
 from tests.support.conf_stage import make_conf_stage
 from tests.support.in_memory.process import Killed
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 from tests.support.scenarios.corosync_change_links import CHANGES, make_link_change_stage
 from tests.support.scenarios.corosync_test_link import LINK, NODE, RUN
 from tests.support.stage_operator import StageOperator
@@ -49,7 +50,7 @@ def kill_when(stage: Stage, procedure: Any, condition: Callable[[], object]) -> 
 
     context = stage.process("one", on_kill_point=kill).run_context()
     with pytest.raises(Killed):
-        runs.start(planning.plan(procedure, context.observe(procedure.reads), ()), context, RUN)
+        runs.start(planning.plan(procedure, facts_for(procedure, context), ()), context, RUN)
     stage.advance_time(60)
 
 

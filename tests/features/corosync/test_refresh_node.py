@@ -20,6 +20,7 @@ from tests.support.gates import check_name
 from tests.support.in_memory.programs.corosync import publish_conf
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.scenarios.corosync_refresh_node import (
     OUTDATED_NODE,
     RUN,
@@ -176,7 +177,7 @@ def test_refresh_node_restarts_corosync_despite_a_fault_only_if_its_gate_is_remo
         stage = stage_with_outdated_node(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
         procedure = RefreshNodeWithoutGate(OUTDATED_NODE, dropped)
-        plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+        plan = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
         broken: list[int] = []
 
         def inject_fault_after_write(moment: int, stage: Stage = stage, broken: list[int] = broken) -> None:

@@ -12,6 +12,7 @@ from pvefleet.core.errors import Refused, Superseded, UsageError
 from pvefleet.engine import journal_copies, lease, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.lanes import Lane
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.features.corosync.restart_corosync import RestartCorosync, RestartPremise
@@ -23,6 +24,7 @@ from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World
 from tests.support.kill_points import KillPoints
+from tests.support.plans import facts_for
 
 RESTART = "systemctl restart corosync"
 
@@ -41,7 +43,7 @@ def plan_restart(
     process: Process, accepts: tuple[Accept, ...] = (), procedure: RestartCorosync | None = None
 ) -> planning.Planned:
     procedure = procedure or RestartCorosync()
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
+    return planning.plan(procedure, facts_for(procedure, process.run_context(), accepts), accepts)
 
 
 def start(process: Process, run: str = "20261121-032104-0001") -> RunReport:
@@ -192,7 +194,7 @@ def test_fresh_restart_plan_is_rechecked_only_if_another_run_held_the_lease_mean
     process, procedure = stage.process("one"), RestartCorosync()
     for disturbed in (False, True):
         poller = Poller(process.run_context())
-        plan = planning.plan(procedure, poller.poll(procedure.reads), ())
+        plan = planning.plan(procedure, poller.poll(plan_reads(procedure)), ())
         stage.world["pve03"].started += 1
         if disturbed:
             other = lease.Lease("20261121-032105-0002", 1, "somebody@else")

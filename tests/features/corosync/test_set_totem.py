@@ -28,6 +28,7 @@ from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.programs.corosync import publish_conf
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.scenarios.corosync_set_totem import (
     RUN,
     SET_TOKEN,
@@ -62,7 +63,7 @@ def test_set_totem_applies_the_setting_on_all_nodes_and_leaves_no_temporary_file
 def test_set_totem_reloads_a_second_time_for_the_link_timers_after_a_token_change_only(tmp_path: Path) -> None:
     stage = make_conf_stage(tmp_path / "stage")
     run_set_totem(stage.process("one"))
-    assert are_link_timers_current(stage.process("two").run_context().observe(SET_TOKEN.reads)).met
+    assert are_link_timers_current(facts_for(SET_TOKEN, stage.process("two").run_context())).met
     assert [name for name, line in stage.commands_run if line == "corosync-cfgtool -R"] == ["pve01"]
 
     run_set_totem(stage.process("two"), "20261121-032104-0002", SetTotem(("join=60",)))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,7 @@ import pytest
 from pvefleet.core.errors import Refused
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import PlanReport, RunReport, RunState
 from pvefleet.features.failover.decide import FailoverOptions, decide_failover
 from pvefleet.features.failover.decision import Decision
@@ -29,6 +31,7 @@ from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.pools import DATA, GIB
 from tests.support.in_memory.state.storages import ALL_STORAGES
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for, facts_to_answer
 
 DISK = "vm-100-disk-0"
 
@@ -48,18 +51,19 @@ def world() -> World:
 
 
 def plan(stage: Stage, procedure: Any, *accepts: Accept) -> PlanReport:
-    return planning.plan(procedure, stage.world.facts(*procedure.reads), accepts).report
+    return planning.plan(procedure, facts_for(procedure, stage.world, accepts), accepts).report
 
 
 def run(stage: Stage, procedure: Any, name: str = "one") -> RunReport:
     site = stage.process(name).run_context()
-    planned = planning.plan(procedure, site.observe(procedure.reads), ())
+    planned = planning.plan(procedure, facts_for(procedure, site), ())
     assert planned.report.refusals == ()
     return runs.start(planned, site, f"20261121-032104-{name}")
 
 
 def decide(world: World, *accepted: str) -> Decision:
-    return decide_failover(world.facts(*Failover.reads), FailoverOptions("pve02"), frozenset(accepted))
+    question = partial(decide_failover, options=FailoverOptions("pve02"), accepted=frozenset(accepted))
+    return question(facts_to_answer(question, world, plan_reads(Failover)))
 
 
 def salvaged(stage: Stage) -> list[str]:
@@ -134,7 +138,7 @@ def test_switchover_from_an_unavailable_pool_needs_a_stopped_guest_and_consent(s
 def test_failover_holds_back_only_the_guest_that_may_have_a_newer_replica(world: World) -> None:
     world.guest(101, {"pve01": 60, "pve03": 300})
     world.pools.unavailable["pve01", "rpool"] = "SUSPENDED"
-    facts = replace(world.facts(*Failover.reads), proofs=(make_proof("pve02"),))
+    facts = replace(world.facts(*plan_reads(Failover)), proofs=(make_proof("pve02"),))
 
     report = planning.plan(Failover(FailoverOptions("pve02")), facts, ()).report
 

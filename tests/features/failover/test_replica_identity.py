@@ -21,6 +21,7 @@ from tests.support.failover_world import SECONDS_SINCE_FAILURE, failover_facts, 
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.replication import DAY, HOUR
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.scenarios.failover import FAILOVER, disabled_jobs, plan_failover, run_failover
 from tests.support.stage_operator import StageOperator
 
@@ -181,7 +182,7 @@ def test_a_migration_vouches_for_its_replica_until_the_configuration_changes(con
     upid = f"UPID:pve03:00001000:00002000:{FAILED_AT - 601:08X}:qmigrate:100:root@pam:"
     world.finished_tasks["pve03"] = [f"{upid} {FAILED_AT - 565:08X} OK"]
 
-    decision = decide_failover(world.facts(*FAILOVER.reads), FailoverOptions("pve02"))
+    decision = decide_failover(facts_for(FAILOVER, world), FailoverOptions("pve02"))
 
     assert bool(decision.going) is is_moved
 
@@ -205,7 +206,7 @@ def plan_switchover(directory: Path, text: str, *accepts: Accept, has_job: bool)
     if has_job:
         world.job("100-0", "pve03", on="pve02", exists=False, synced=None)
     context = stage_with_dead_node(directory, world).process("one").run_context()
-    return planning.plan(Switchover("pve03", "100"), context.observe(Switchover.reads), accepts)
+    return planning.plan(Switchover("pve03", "100"), facts_for(Switchover("pve03", "100"), context, accepts), accepts)
 
 
 def test_a_switchover_does_not_recover_a_guest_from_the_replica_of_a_destroyed_guest(tmp_path: Path) -> None:

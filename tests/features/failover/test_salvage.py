@@ -25,6 +25,7 @@ from tests.support.in_memory.state.pools import DATA
 from tests.support.in_memory.state.replication import HOUR
 from tests.support.kill_points import KillPoints
 from tests.support.pending_imports import add_import
+from tests.support.plans import facts_for
 from tests.support.replication_stage import job_options
 
 RUN = "20261121-032104-0001"
@@ -49,12 +50,12 @@ def stage(tmp_path: Path) -> Stage:
 
 
 def planned(stage: Stage, procedure: Any) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ()).report
+    return planning.plan(procedure, facts_for(procedure, stage.process("plan").run_context()), ()).report
 
 
 def start(stage: Stage, procedure: Any, *, kill_at: int | None = None) -> tuple[RunReport, int]:
     process = stage.process("one", kill_at=kill_at)
-    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    plan = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     assert plan.report.refusals == (), plan.report
     return runs.start(plan, process.run_context(), RUN), process.kill_points_passed
 
@@ -132,7 +133,7 @@ def test_recovery_from_a_replica_rolls_disks_back_to_their_last_common_snapshot(
 def test_recovery_from_a_replica_does_not_start_if_the_original_disks_reappear(stage: Stage) -> None:
     """The owner's pool is imported while the operator reads the plan."""
     process = stage.process("one")
-    plan = planning.plan(SWITCHOVER, process.run_context().observe(SWITCHOVER.reads), ())
+    plan = planning.plan(SWITCHOVER, facts_for(SWITCHOVER, process.run_context()), ())
     stage.world.add_replicas(100, "pve02", age=60)
 
     with pytest.raises(NotNow):
@@ -151,7 +152,7 @@ def test_salvage_is_refused_if_the_volumes_of_the_node_could_not_be_read(stage: 
     stage.world["pve03"].overrides["zfs-datasets"] = (124, "", "")
 
     with pytest.raises(Refused, match="the ZFS volumes on pve03 could not be read"):
-        Salvage("pve03").premise(stage.process("plan").run_context().observe(Salvage.reads))
+        Salvage("pve03").premise(facts_for(Salvage("pve03"), stage.process("plan").run_context()))
 
 
 def test_deleting_a_job_is_refused_for_the_newest_replica_of_a_lost_disk_only(stage: Stage) -> None:
@@ -164,7 +165,7 @@ def test_a_killed_and_resumed_recovery_from_a_replica_leaves_the_guest_on_one_no
     undisturbed = make_stage(tmp_path / "calm")
     points = KillPoints(undisturbed)
     site = points.process.run_context()
-    runs.start(planning.plan(SWITCHOVER, site.observe(SWITCHOVER.reads), ()), site, RUN)
+    runs.start(planning.plan(SWITCHOVER, facts_for(SWITCHOVER, site), ()), site, RUN)
     for kill_point in points.each():
         stage = make_stage(tmp_path / f"killed-{kill_point}")
         with pytest.raises(Killed):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from pvefleet.engine.planning import plan_reads
 from pvefleet.facts.demand import asked_by
 from pvefleet.facts.guests.last_samples import LAST_SAMPLES
 from pvefleet.facts.quorum.memberships import EVIDENCE
@@ -33,7 +34,7 @@ def samples(site, stopped_seconds, *, age=8):
 
 
 def states(site):
-    return known_states(site.model.facts(*Failover.reads), "pve03")
+    return known_states(site.model.facts(*plan_reads(Failover)), "pve03")
 
 
 def running(site):
@@ -142,7 +143,7 @@ def test_forecast_uses_the_samples_that_the_other_nodes_have():
 
 
 def test_failover_reads_the_statistics_in_its_first_poll_and_the_status_does_not(site):
-    cluster = site.model.facts(*Failover.reads)
+    cluster = site.model.facts(*plan_reads(Failover))
 
-    assert LAST_SAMPLES in asked_by(lambda facts: known_states(facts, "pve03"), cluster) & Failover.reads
+    assert LAST_SAMPLES in asked_by(lambda facts: known_states(facts, "pve03"), cluster) & plan_reads(Failover)
     assert LAST_SAMPLES not in STATUS_SECTIONS

@@ -12,6 +12,7 @@ from pvefleet.features.failover.decide import FailoverOptions
 from pvefleet.features.failover.procedure import Failover
 from tests.support.failover_stage import stage_with_dead_node
 from tests.support.failover_world import make_failover_world
+from tests.support.plans import facts_for
 
 TIMED_OUT = (124, "", "")
 FAILOVER = Failover(FailoverOptions("pve02"))
@@ -23,7 +24,7 @@ def test_failover_goes_ahead_once_the_unread_source_is_accepted(tmp_path: Path, 
     world.vm(100, "pve02", "scsi0: nas:100/vm-100-disk-0.qcow2\nonboot: 1\n")
     for node in ("pve01", "pve03"):
         world[node].overrides[source] = TIMED_OUT
-    facts = stage_with_dead_node(tmp_path / "stage", world).process("plan").run_context().observe(FAILOVER.reads)
+    facts = facts_for(FAILOVER, stage_with_dead_node(tmp_path / "stage", world).process("plan").run_context())
 
     refused = planning.plan(FAILOVER, facts, ()).report
     accepted = planning.plan(FAILOVER, facts, [Accept("FOV-W-0026", "", "the nodes are busy")]).report
@@ -38,7 +39,7 @@ def test_failover_does_not_silently_take_an_older_replica(tmp_path: Path, source
     world = make_failover_world()
     world.guest(100, {"pve01": 600, "pve03": 60})
     world["pve03"].overrides[source] = TIMED_OUT
-    facts = stage_with_dead_node(tmp_path / "stage", world).process("plan").run_context().observe(FAILOVER.reads)
+    facts = facts_for(FAILOVER, stage_with_dead_node(tmp_path / "stage", world).process("plan").run_context())
 
     report = planning.plan(FAILOVER, facts, ()).report
 

@@ -29,6 +29,7 @@ from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.backups import vm_config
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.restore_stage import make_restore
 
 RUN = "20261121-032104-0001"
@@ -97,7 +98,7 @@ def outcome(stage: Stage, build: Callable[[], Procedure[Any]], *accepts: Accept)
     site = stage.process("one").run_context()
     try:
         procedure = build()
-        planned = planning.plan(procedure, site.observe(procedure.reads), accepts)
+        planned = planning.plan(procedure, facts_for(procedure, site, accepts), accepts)
     except Refused as refused:
         return refused.message
     if planned.report.refusals:
@@ -122,7 +123,7 @@ def test_guest_start_stop_migrate_restore_unlock_and_rollback_work_despite_a_dam
 def test_guest_rescue_command_declares_the_one_guest_that_its_steps_act_on(command: str, tmp_path: Path) -> None:
     stage, build = COMMANDS[command](tmp_path)
     procedure = build()
-    planned = planning.plan(procedure, stage.process("one").run_context().observe(procedure.reads), ())
+    planned = planning.plan(procedure, facts_for(procedure, stage.process("one").run_context()), ())
 
     (vmid,) = procedure.rescued_guests(planned.premise)
 

@@ -12,6 +12,7 @@ import pytest
 from pvefleet.core.errors import ExitCode, UnreachableReason
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import PlanReport, RunReport, RunState
 from pvefleet.facts.agent.black_box import BLACK_BOX, LastGuest, LastSeen
 from pvefleet.facts.observation import Seen
@@ -32,6 +33,7 @@ from tests.support.in_memory.node import NOW
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.power_stage import make_power_stage, stage_with_paused_vm, stage_with_stopped_guests
 from tests.support.task_logs import add_task
 
@@ -39,11 +41,11 @@ RUN = "20261121-032104-0001"
 
 
 def plan(stage: Stage, procedure: ChangePower, *accepts: Accept) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), accepts).report
+    return planning.plan(procedure, facts_for(procedure, stage.process("plan").run_context(), accepts), accepts).report
 
 
 def run(process: Process, procedure: ChangePower) -> RunReport:
-    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    planned = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     assert planned.report.refusals == (), planned.report
     return runs.start(planned, process.run_context(), RUN)
 
@@ -342,7 +344,7 @@ def test_guest_start_refuses_a_guest_last_seen_running_on_a_dead_node_unless_it_
     stage.world.kill("pve03")
     if has_run_here:
         add_task(stage.world["pve01"], "qmstop", 100, "OK")
-    facts = stage.process("plan").run_context().observe(StartGuests.reads)
+    facts = stage.process("plan").run_context().observe(plan_reads(StartGuests))
     record = LastSeen("pve03", NOW - 60, "", (LastGuest(100, "web", "running", ()),))
     holder = facts.nodes[0].with_value(BLACK_BOX, Seen("black box", (record,)))
 

@@ -15,12 +15,13 @@ from pvefleet.features.migration.migrate_and_failback import Migrate
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 from tests.support.power_stage import make_power_stage, stage_with_stopped_guests
 from tests.support.task_logs import add_task
 
 
 def plan(stage: Stage, procedure: Procedure[Any]) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ()).report
+    return planning.plan(procedure, facts_for(procedure, stage.process("plan").run_context()), ()).report
 
 
 def run_task(stage: Stage, kind: str, vmid: int, *, age: int = 300) -> str:
@@ -88,7 +89,7 @@ def test_guest_stop_plan_stays_valid_when_only_the_age_of_a_blocking_task_change
     premises = []
     for age in (5, 9):
         run_task(stage, "qmreboot", 100, age=age)
-        premises.append(procedure.premise(stage.world.facts(*procedure.reads)))
+        premises.append(procedure.premise(facts_for(procedure, stage.world)))
 
     assert premises[0] == premises[1]
 
@@ -115,7 +116,7 @@ def test_guest_start_that_hits_a_lock_timeout_names_the_task_that_holds_the_lock
     stage.fail("^qm start", error)
     site = stage.process("one").run_context()
 
-    report = runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
+    report = runs.start(planning.plan(procedure, facts_for(procedure, site), ()), site, "20261121-032104-0001")
 
     assert f"wait for the task, or end it on pve01: {end}" in report.next
     assert report.next_command == f"fab run.resume {report.id}"

@@ -16,7 +16,6 @@ from pvefleet.engine import planning
 from pvefleet.facts.agent.black_box import BLACK_BOX, LAST_SEEN, LastGuest, LastSeen, parse_summary
 from pvefleet.facts.agent.boot_records import BOOT_RECORDS, TASK_HISTORY
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.section import OtherCluster
 from pvefleet.features.agent import black_box_content
 from pvefleet.features.agent.black_box_on_node import keep
 from pvefleet.features.failover.decide import StartPolicy
@@ -25,6 +24,7 @@ from pvefleet.features.guest_power.was_running import SECTIONS, Choice, Skipped,
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.power_stage import make_power_stage, stage_with_stopped_guests
 from tests.support.scenarios import failover
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
@@ -250,7 +250,7 @@ def test_start_was_running_plan_explains_how_the_guests_were_selected(
     world = rebooted(tmp_path, records)
     procedure = start_guests(fleet_of(world), "", was_running=True)
 
-    report = planning.plan(procedure, world.facts(*procedure.reads - {OtherCluster()}), ()).report
+    report = planning.plan(procedure, facts_for(procedure, world), ()).report
 
     assert (procedure.guests, report.refusals) == (vmids, ())
     assert note in " ".join(report.impact)
@@ -297,7 +297,7 @@ def test_failover_with_was_running_starts_only_the_guests_that_were_running(
 ) -> None:
     wish = replace(failover.FAILOVER.wish, guests="100,101", start=StartPolicy.WAS_RUNNING)
     procedure = replace(failover.FAILOVER, wish=wish)
-    facts = failover.make_failover_stage(tmp_path / "stage").process("one").run_context().observe(procedure.reads)
+    facts = facts_for(procedure, failover.make_failover_stage(tmp_path / "stage").process("one").run_context())
     summaries = tuple(map(parse_summary, black_box(tmp_path / "box", records).splitlines()))
     holder = facts.nodes[0].with_value(BLACK_BOX, Seen("black box", summaries))
 
@@ -320,7 +320,7 @@ def test_failover_with_unless_stopped_starts_the_guests_that_are_not_known_to_ha
 ) -> None:
     wish = replace(failover.FAILOVER.wish, guests="100,101", start=StartPolicy.UNLESS_STOPPED)
     procedure = replace(failover.FAILOVER, wish=wish)
-    facts = failover.make_failover_stage(tmp_path / "stage").process("one").run_context().observe(procedure.reads)
+    facts = facts_for(procedure, failover.make_failover_stage(tmp_path / "stage").process("one").run_context())
     summaries = tuple(map(parse_summary, black_box(tmp_path / "box", records).splitlines()))
     holder = facts.nodes[0].with_value(BLACK_BOX, Seen("black box", summaries))
 

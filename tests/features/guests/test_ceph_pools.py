@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from pvefleet.engine import planning
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import PlanReport
 from pvefleet.features.snapshots.apply import ApplySnapshots
@@ -21,6 +22,7 @@ from pvefleet.features.snapshots.rollback import RollbackGuest
 from tests.support import restore_plans
 from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.world import World, make_storage_world
+from tests.support.plans import facts_for
 
 STATES = Path(__file__).parents[2] / "fixtures/ceph-18.2/states"
 WRITERS = (CreateSnapshots("300", "two"), RollbackGuest("300", "one", 1))
@@ -42,7 +44,7 @@ def ceph_world(state: str, options: str = "\tpool vm\n") -> World:
 
 
 def plan(world: World, procedure: Procedure[Any]) -> PlanReport:
-    return planning.plan(procedure, world.guest_facts(*procedure.reads), ()).report
+    return planning.plan(procedure, facts_for(procedure, world.guest_facts), ()).report
 
 
 @pytest.mark.parametrize("procedure", WRITERS, ids=lambda procedure: procedure.name)
@@ -86,7 +88,9 @@ def test_a_scheduled_run_skips_only_the_guests_on_the_full_pool() -> None:
     world = ceph_world("full")
 
     assert plan(world, apply).refusals == ()
-    assert apply.premise(world.guest_facts(*apply.reads)).held == ((300, "Ceph pool vm is full and blocks writes"),)
+    assert apply.premise(world.guest_facts(*plan_reads(apply))).held == (
+        (300, "Ceph pool vm is full and blocks writes"),
+    )
 
 
 @pytest.mark.slow

@@ -14,6 +14,7 @@ from pvefleet.core.evidence import Evidence, ProbeMethod, ProbeResult, ProbeSign
 from pvefleet.core.evidence_level import Level
 from pvefleet.engine import planning, runs
 from pvefleet.engine.demands import poll_for
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
@@ -30,6 +31,7 @@ from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import make_storage_world
+from tests.support.plans import facts_for
 from tests.support.power_stage import make_power_stage, stage_with_stopped_guests
 from tests.support.scenarios.evidence_expected_votes import make_proof
 
@@ -53,7 +55,7 @@ def test_guest_unlock_needs_other_nodes_only_for_locks_that_they_can_hold(
     world.vm(100, "pve01", f"lock: {lock}\n")
     if dead:
         world.kill(dead)
-    facts = Stage(tmp_path, world).process("plan").run_context().observe(procedure.reads)
+    facts = facts_for(procedure, Stage(tmp_path, world).process("plan").run_context())
 
     report = planning.plan(procedure, facts, ()).report
 
@@ -65,7 +67,7 @@ def test_guest_unlock_detects_a_clone_task_on_another_node_that_holds_the_lock(t
     world.vm(100, "pve01", "lock: clone\n")
     world.vm(101, "pve02")
     world.task("pve02", "qmclone", 101)
-    facts = Stage(tmp_path, world).process("plan").run_context().observe(RemoveLock.reads)
+    facts = Stage(tmp_path, world).process("plan").run_context().observe(plan_reads(RemoveLock))
 
     assert "SNT-E-0011" in [finding.code for finding in planning.plan(RemoveLock("100"), facts, ()).report.findings]
 
@@ -74,7 +76,7 @@ def test_guest_unlock_keeps_a_migration_lock_if_a_node_fails_after_planning(tmp_
     world = make_storage_world()
     world.vm(100, "pve01", "lock: migrate\n")
     site = Stage(tmp_path, world).process("one").run_context()
-    plan = planning.plan(RemoveLock("100"), site.observe(RemoveLock.reads), ())
+    plan = planning.plan(RemoveLock("100"), facts_for(RemoveLock("100"), site), ())
     world.kill("pve03")
 
     with pytest.raises(Refused):
@@ -107,7 +109,7 @@ def test_the_fix_for_a_stale_lock_either_works_or_names_its_precondition(
     procedure = RemoveLock("100")
     site = Stage(tmp_path, world).process("one").run_context()
 
-    plan = planning.plan(procedure, site.observe(procedure.reads), ())
+    plan = planning.plan(procedure, facts_for(procedure, site), ())
 
     assert finding.commands[-1] == "fab guest.unlock 100"
     assert condition in finding.fix if condition else finding.fix.startswith("Remove the lock")
@@ -133,7 +135,7 @@ def test_guest_unlock_removes_a_migration_lock_once_the_other_node_is_confirmed_
     def plan(procedure: RemoveLock) -> planning.Planned:
         statement = procedure.special_hosts.statements.get("pve03")
         stage.proofs = (evaluate_evidence(Evidence("pve03", vantages, probes, (), (), statement), Level.E3),)
-        return planning.plan(procedure, site.observe(procedure.reads), ())
+        return planning.plan(procedure, facts_for(procedure, site), ())
 
     (refusal,) = plan(RemoveLock("100")).report.blocking_findings
     report = runs.start(plan(procedure), site, "20261121-032104-0001")
@@ -149,7 +151,7 @@ def test_guest_unlock_gate_closes_if_the_dead_node_shows_a_sign_of_life(tmp_path
     stage = stage_with_dead_migration_peer(tmp_path)
     site = stage.process("one").run_context()
     stage.proofs = (make_proof("pve03"),)
-    (step,) = planning.plan(RemoveLock("100"), site.observe(RemoveLock.reads), ()).lanes[0].steps
+    (step,) = planning.plan(RemoveLock("100"), facts_for(RemoveLock("100"), site), ()).lanes[0].steps
 
     stage.proofs = (make_proof("pve03", suffices=False, alive=True),)
 

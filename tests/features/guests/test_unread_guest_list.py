@@ -8,6 +8,7 @@ import pytest
 
 from pvefleet.core.errors import ExitCode, Refused
 from pvefleet.engine import planning
+from pvefleet.engine.planning import plan_reads
 from pvefleet.features.guests.selection import select_single_guest
 from pvefleet.features.snapshots.create import CreateSnapshots
 from pvefleet.features.snapshots.retention import Keep
@@ -27,7 +28,7 @@ def facts_without_guest_list(reads):
 
 def test_selecting_one_guest_names_the_source_that_was_not_read():
     with pytest.raises(Refused, match=r"the guest list could not be read: /etc/pve/nodes/.* on pve01: "):
-        select_single_guest(facts_without_guest_list(CreateSnapshots.reads), "100")
+        select_single_guest(facts_without_guest_list(plan_reads(CreateSnapshots)), "100")
 
 
 @pytest.mark.parametrize("procedure", [CreateSnapshots("@all", "x1"), prune(Keep(last=1))], ids=["create", "prune"])

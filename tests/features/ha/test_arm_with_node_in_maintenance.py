@@ -14,6 +14,7 @@ from pvefleet.features.corosync.restart_corosync import RestartCorosync
 from pvefleet.features.ha.disarm import ArmHa, DisarmHa
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 
 def drained_node(directory: Path, *, keeps_stopped_guest: bool) -> Stage:
@@ -27,7 +28,7 @@ def drained_node(directory: Path, *, keeps_stopped_guest: bool) -> Stage:
 
 def run(stage: Stage, procedure, number: int):
     context = stage.process(f"process{number}").run_context()
-    plan = planning.plan(procedure, context.observe(procedure.reads), ())
+    plan = planning.plan(procedure, facts_for(procedure, context), ())
     assert plan.report.refusals == ()
     return runs.start(plan, context, f"20261121-032104-000{number}")
 

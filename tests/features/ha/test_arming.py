@@ -16,6 +16,7 @@ from pvefleet.core.evidence import Proof
 from pvefleet.core.evidence_level import Level
 from pvefleet.engine import planning, runs
 from pvefleet.engine.demands import reads_of
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.quorum.memberships import EVIDENCE
@@ -26,6 +27,7 @@ from tests.support import interrupted_runs
 from tests.support.gates import check_name
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.scenarios.disarmed_ha import ARM, RUN, stage_with_armed_ha, stage_with_disarmed_ha
 
 
@@ -88,7 +90,7 @@ def test_ha_arm_and_the_end_of_a_temporary_disarm_use_the_same_gate() -> None:
 
 def plan_arming(stage: Stage, procedure: ArmHa) -> planning.Planned:
     site = stage.process("two").run_context()
-    return planning.plan(procedure, site.observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, site), ())
 
 
 @pytest.mark.slow
@@ -116,7 +118,7 @@ def test_undo_clean_and_resume_do_not_arm_ha_while_a_node_is_isolated(
     stage = stage_with_armed_ha(tmp_path / "stage")
     procedure = RestartCorosync(("pve03",), disarm_ha=True)
     process = stage.process("one")
-    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    plan = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
     stage.after("^systemctl restart", lambda _: stage.call_later(3.0, lambda: cut_off(stage.world)))
     assert runs.start(plan, process.run_context(), RUN).state is RunState.STUCK
@@ -129,5 +131,5 @@ def test_undo_clean_and_resume_do_not_arm_ha_while_a_node_is_isolated(
 
 
 def test_ha_arm_reads_node_down_evidence_but_ha_disarm_does_not() -> None:
-    assert EVIDENCE in ArmHa.reads
-    assert EVIDENCE not in DisarmHa.reads
+    assert EVIDENCE in plan_reads(ArmHa)
+    assert EVIDENCE not in plan_reads(DisarmHa)

@@ -22,6 +22,7 @@ from tests.support.in_memory.node import CRM, LRM
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.stopped_ha_stage import make_stopped_ha_stage
 
 SAVED_STATES = "ha/pvefleet-states"
@@ -43,7 +44,7 @@ def has_saved_states(stage: Stage) -> bool:
 
 
 def planned(process: Process, procedure: Any) -> planning.Planned:
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
 
 def run(stage: Stage, procedure: Any, process: Process | None = None, number: int = 1) -> RunReport:

@@ -15,6 +15,7 @@ from tests.support import interrupted_runs, kill_sweep
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.scenarios.disarmed_ha import ARM, DISARM, RUN, stage_with_armed_ha, stage_with_disarmed_ha
 
 RESTART = "systemctl restart corosync"
@@ -22,7 +23,7 @@ RESTART = "systemctl restart corosync"
 
 def planned(process: Process, *, disarm_ha: bool = True) -> planning.Planned:
     procedure = RestartCorosync(disarm_ha=disarm_ha)
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
 
 def start(process: Process) -> RunReport:
@@ -75,7 +76,7 @@ def test_a_corosync_restart_with_disarm_ha_is_refused_if_a_node_is_older_than_9_
 
 
 def plan_procedure(stage: Stage, procedure: Any) -> planning.Planned:
-    return planning.plan(procedure, stage.process("two").run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, stage.process("two").run_context()), ())
 
 
 @pytest.mark.slow

@@ -14,6 +14,7 @@ from pvefleet.features.ha.manage_resources import AddGuests, DisableGuests, Remo
 from pvefleet.features.ha.recover import RecoverGuest
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 CONF = "memory: 512\n"
 FORCED_STOP = "HA stops a VM by force after 60 s"
@@ -59,7 +60,7 @@ def cluster() -> World:
 def test_the_impact_of_an_ha_plan_names_the_guests_that_are_started_stopped_or_moved(
     tmp_path: Path, procedure: Any, impact: tuple[str, ...]
 ) -> None:
-    facts = Stage(tmp_path, cluster()).process("plan").run_context().observe(procedure.reads)
+    facts = facts_for(procedure, Stage(tmp_path, cluster()).process("plan").run_context())
 
     plan = planning.plan(procedure, facts, ()).report
 

@@ -12,6 +12,7 @@ from pvefleet.engine.reports.runs import RunState
 from pvefleet.features.cluster_power.start_cluster import StartCluster
 from pvefleet.features.ha.disarm import ArmHa
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 from tests.support.scenarios.disarmed_ha import ARM, RUN, stage_with_armed_ha
 from tests.support.site_stage import disarm
 
@@ -42,7 +43,7 @@ def record_requests(monkeypatch: pytest.MonkeyPatch) -> set[str]:
 
 def run(stage: Stage, procedure) -> RunState:
     context = stage.process("operator").run_context()
-    return runs.start(planning.plan(procedure, context.observe(procedure.reads), ()), context, RUN).state
+    return runs.start(planning.plan(procedure, facts_for(procedure, context), ()), context, RUN).state
 
 
 def test_native_arm_command_asks_the_lrm_to_start_an_ignored_guest(tmp_path: Path, monkeypatch) -> None:

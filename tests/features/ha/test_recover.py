@@ -24,6 +24,7 @@ from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.storages import ALL_STORAGES
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.report_output import present
 from tests.support.scenarios.ha_recover import SHARED_DISK_CONFIG, stage_with_ha_error
 from tests.support.staged_fleet import fleet_for_stage
@@ -57,12 +58,12 @@ def diagnose(stage: Stage) -> tuple[dict[str, HaRecoveryMethod], list[str]]:
 
 def plan(stage: Stage, method: str) -> PlanReport:
     procedure = RecoverGuest("100", method)
-    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ()).report
+    return planning.plan(procedure, facts_for(procedure, stage.process("plan").run_context()), ()).report
 
 
 def run_recovery(process: Process, method: str) -> RunReport:
     procedure = RecoverGuest("100", method)
-    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    planned = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     assert planned.report.refusals == (), planned.report
     return runs.start(planned, process.run_context(), RUN)
 
@@ -213,7 +214,7 @@ def test_ha_recover_has_nothing_to_do_for_a_resource_not_in_error_or_recovery_st
     stage = stage_with_ha_error(tmp_path)
 
     procedure = RecoverGuest("101", "keep")
-    facts = stage.process("one").run_context().observe(procedure.reads)
+    facts = facts_for(procedure, stage.process("one").run_context())
 
     assert planning.plan(procedure, facts, ()).report.idle == "HA resource vm:101 web is not in error or recovery state"
 

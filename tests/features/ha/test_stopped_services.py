@@ -19,13 +19,14 @@ from pvefleet.features.migration.migrate_and_failback import Migrate
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 from tests.support.power_stage import make_power_stage, stage_with_stopped_guests
 
 NODES = ("pve01", "pve02", "pve03")
 
 
 def plan(stage: Stage, procedure: Procedure[Any]) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ()).report
+    return planning.plan(procedure, facts_for(procedure, stage.process("plan").run_context()), ()).report
 
 
 def fail_units(stage: Stage, nodes: tuple[str, ...], *units: str, mux_error: str = "") -> None:
@@ -101,7 +102,7 @@ def test_a_queued_ha_resource_starts_without_a_crm_after_the_advised_ha_disable(
 
     for number, procedure in enumerate((DisableGuests("103"), StartGuests("103"))):
         site = stage.process(f"process{number}").run_context()
-        planned = planning.plan(procedure, site.observe(procedure.reads), ())
+        planned = planning.plan(procedure, facts_for(procedure, site), ())
         assert runs.start(planned, site, f"20261121-032104-000{number}").state is RunState.DONE
 
     assert stage.commands_run[-1] == ("pve02", "qm start 103")

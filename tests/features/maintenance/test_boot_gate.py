@@ -17,6 +17,7 @@ from pvefleet.features.maintenance.update_nodes import Update
 from tests.support import drain_stage
 from tests.support.boot_answers import CAUSES, MISSING_DISK, NO_INITRD, NODE, Cause
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.drain_reboot import ORIGINAL_PLACEMENT, boot_counts
 from tests.support.staged_fleet import fleet_for_stage
@@ -45,7 +46,11 @@ def test_reboot_plan_is_refused_for_a_certain_boot_failure_unless_it_is_accepted
     assert plan(stage, Reboot(("pve03",))).refusals == ()
 
     context = stage.process("one").run_context()
-    planned = planning.plan(REBOOT, context.observe(REBOOT.reads), [Accept("BOT-E-0006", NODE, "at the console")])
+    planned = planning.plan(
+        REBOOT,
+        facts_for(REBOOT, context, [Accept("BOT-E-0006", NODE, "at the console")]),
+        [Accept("BOT-E-0006", NODE, "at the console")],
+    )
 
     assert runs.start(planned, context, "20261121-032104-0001").state is RunState.DONE
 

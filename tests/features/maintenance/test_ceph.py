@@ -26,6 +26,7 @@ from tests.support.in_memory.call import Call
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.scenarios.drain import plan, run
 from tests.support.scenarios.engine_gates import plan_procedure, without_gate
 
@@ -100,7 +101,7 @@ def test_reboot_leaves_a_noout_flag_that_is_set_externally_after_planning(stage:
 
 
 def _start(process: Process, procedure: Any) -> None:
-    run_plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    run_plan = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     runs.start(run_plan, process.run_context(), RUN)
 
 
@@ -219,7 +220,7 @@ def test_timed_out_ceph_query_refuses_a_reboot_or_shutdown_unless_accepted(
 
     process = stage.process("one")
     accepted = Accept("DRN-W-0004", "pve02", "Ceph is broken anyway")
-    run_plan = planning.plan(procedure, process.run_context().observe(procedure.reads), [accepted])
+    run_plan = planning.plan(procedure, facts_for(procedure, process.run_context(), [accepted]), [accepted])
     assert runs.start(run_plan, process.run_context(), RUN).state is RunState.DONE
 
 

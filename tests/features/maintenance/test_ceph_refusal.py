@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 
+from pvefleet.facts.storage.ceph import CEPH_STOP
 from pvefleet.features.maintenance import ceph_steps
 from tests.support.drain_stage import make_ceph_world
 from tests.support.recorded_ceph import ok_to_stop
@@ -26,7 +27,7 @@ def test_accept_overrides_an_unanswered_ceph_ok_to_stop_query_but_not_a_refusal(
     world = make_ceph_world()
     world["pve01"].overrides["ceph-stop-osds"] = ok_to_stop(osds, "osds")
     world["pve01"].overrides["ceph-stop-monitors"] = ok_to_stop(monitors, "monitors") if monitors else (124, "", "")
-    facts = world.facts(*ceph_steps.READS)
+    facts = world.facts(*ceph_steps.RECOVERY_READS, CEPH_STOP)
 
     gate = partial(ceph_steps.ceph_can_spare, node="pve01", accepted=["DRN-W-0004:pve01"])
 

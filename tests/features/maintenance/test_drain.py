@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.engine import journal_copies, planning, reverts, runs
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.features.maintenance.checks import accepts_guests
 from pvefleet.features.maintenance.command import undrain_from_journals
@@ -18,6 +19,7 @@ from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_stage
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.scenarios.drain import memory_config, plan, run, running_guests
 
 HOME = {100: "pve02", 101: "pve02", 102: "pve02", 103: "pve02", 110: "pve01"}
@@ -203,7 +205,7 @@ def test_drain_skips_a_guest_that_ha_has_moved_away_since_planning(stage: Stage,
     stage.world.vm(105, "pve02", SHARED_DISK_CONF.format(105) + line, status="running")
     stage.world.add("vm:105", "pve02")
     process, moved = stage.process("one"), []
-    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    planned = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
     def rebalance(_kill_point: int) -> None:
         if not moved and (not line or list(stage.root.glob("nodes/*/pvefleet/runs/*/journal"))):
@@ -253,7 +255,7 @@ def test_node_accepts_no_guests_as_soon_as_its_maintenance_mode_is_requested(sta
     """The LRM needs one round to process the request. Until then, the CRM reports the node as online."""
     stage.world.ha.manager["node_request"] = {"pve03": {"maintenance": 1}}
 
-    facts = stage.process("one").run_context().observe(Drain.reads)
+    facts = stage.process("one").run_context().observe(plan_reads(Drain))
 
     assert [accepts_guests(facts, node=node).met for node in ("pve01", "pve03")] == [True, False]
 
@@ -333,7 +335,7 @@ def test_drain_with_a_failed_migration_reports_that_the_node_stays_in_maintenanc
 def test_resumed_drain_empties_the_node_at_every_kill_point(tmp_path: Path) -> None:
     def begin(process: Process) -> None:
         procedure = Drain("pve02")
-        planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+        planned = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
         runs.start(planned, process.run_context(), "20261121-032104-0001")
 
     def check(stage: Stage, kill_point: int) -> None:
@@ -354,7 +356,7 @@ def kill_drain_after(stage: Stage, step: str) -> None:
             process.die()
 
     process.on_kill_point = kill_if_step_is_done
-    planned = planning.plan(Drain("pve02"), process.run_context().observe(Drain.reads), ())
+    planned = planning.plan(Drain("pve02"), facts_for(Drain("pve02"), process.run_context()), ())
     with pytest.raises(Killed):
         runs.start(planned, process.run_context(), "20261121-032104-0001")
 
@@ -398,7 +400,7 @@ def test_maintenance_mode_can_be_reverted_without_the_journal_of_the_node_that_e
             process.die()
 
     process = stage.process("drain", on_kill_point=kill_after_the_request)
-    planned = planning.plan(Drain("pve02"), process.run_context().observe(Drain("pve02").reads), ())
+    planned = planning.plan(Drain("pve02"), facts_for(Drain("pve02"), process.run_context()), ())
     with pytest.raises(Killed):
         runs.start(planned, process.run_context(), "20261121-032104-0001")
     (acting,) = {node for node, line in stage.commands_run if "node-maintenance enable" in line}

@@ -10,6 +10,7 @@ import pytest
 from parsers import ha_resources_cfg
 from pvefleet.engine.commands import REFUSED
 from pvefleet.engine.demands import poll_for
+from pvefleet.engine.first_polls import first_poll
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.pve.ha import HA
@@ -19,7 +20,6 @@ from pvefleet.features.ha.resource_steps import settings_of
 from pvefleet.features.maintenance import checks, stop_steps
 from pvefleet.features.maintenance.drain_node import Drain
 from pvefleet.features.maintenance.guest_verdicts import StoppedGuest
-from pvefleet.features.migration.destination import READS
 from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_world, make_empty_world, with_storages
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage
@@ -103,7 +103,7 @@ def test_negative_affinity_extends_to_guests_with_positive_affinity_to_the_other
         "resource-affinity: pair\n\taffinity positive\n\tresources vm:110,vm:120\n\n"
     )
 
-    reason = MoveRequest(MIGRATE, "vm:103", "pve03").rejection_reason(world.facts(*READS), {})
+    reason = MoveRequest(MIGRATE, "vm:103", "pve03").rejection_reason(world.facts(*first_poll("node.drain")), {})
 
     assert reason == "HA rule apart keeps vm:103 apart from vm:120, which is on pve03"
 

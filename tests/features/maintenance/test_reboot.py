@@ -24,6 +24,7 @@ from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.ha import HaState
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.drain_reboot import ORIGINAL_PLACEMENT, boot_counts
 from tests.support.staged_fleet import fleet_for_stage
@@ -120,7 +121,7 @@ def test_reboot_in_a_two_node_cluster_requires_accepting_the_loss_of_quorum(tmp_
 
     process = stage.process("one")
     reboot = Reboot(("pve02",))
-    planned = planning.plan(reboot, process.run_context().observe(reboot.reads), [accept])
+    planned = planning.plan(reboot, facts_for(reboot, process.run_context(), [accept]), [accept])
     assert runs.start(planned, process.run_context(), "20261121-032104-0001").state is RunState.DONE
     assert running_guests(stage) == ORIGINAL_PLACEMENT
 
@@ -209,7 +210,7 @@ def test_node_shutdown_drains_the_node_and_leaves_no_lease_that_blocks_the_undra
 @pytest.mark.parametrize("procedure", [Reboot(("pve02",)), Shutdown("pve02")], ids=lambda procedure: procedure.name)
 def test_resumed_reboot_or_shutdown_takes_no_guest_down_at_any_kill_point(tmp_path: Path, procedure: Any) -> None:
     def begin(process: Process) -> None:
-        planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+        planned = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
         runs.start(planned, process.run_context(), "20261121-032104-0001")
 
     def check(stage: Stage, kill_point: int) -> None:
@@ -232,7 +233,7 @@ def kill_after_the_outage_is_scheduled(stage: Stage, procedure: Any) -> None:
             process.die()
 
     process.on_kill_point = kill_if_scheduled
-    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    planned = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     with pytest.raises(Killed):
         runs.start(planned, process.run_context(), "20261121-032104-0001")
     assert stage.world["pve02"].unreachable is None

@@ -5,21 +5,22 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.core.finding import Finding
+from pvefleet.engine.first_polls import first_poll
 from pvefleet.features.maintenance.drain_plan import drain_findings
 from pvefleet.features.maintenance.options import DrainOptions
-from pvefleet.features.migration.destination import READS
 from pvefleet.features.migration.guest_remedies import migration_hint
 from pvefleet.features.migration.ha_migrate import MigrateGuest
 from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_world
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 BRIDGE = "net0: virtio=BC:24:11:00:00:01,bridge=vmbr7\n"
 DEVICE = "hostpci0: 0000:01:00.0\n"
 
 
 def refusal(world: World) -> Finding:
-    (finding,) = drain_findings(world.facts(*READS), "pve02", DrainOptions())
+    (finding,) = drain_findings(world.facts(*first_poll("node.drain")), "pve02", DrainOptions())
     assert fix_problem(finding) == ""
     return finding
 
@@ -88,7 +89,7 @@ def test_ha_migrate_refusal_suggests_detaching_a_passed_through_device() -> None
     world = make_drain_world()
     world.vm(103, "pve02", SHARED_DISK_CONF.format(103) + DEVICE, status="running")
 
-    (finding,) = MigrateGuest("103", "pve03").findings(world.facts(*MigrateGuest.reads))
+    (finding,) = MigrateGuest("103", "pve03").findings(facts_for(MigrateGuest("103", "pve03"), world))
 
     assert (finding.commands, fix_problem(finding)) == (("qm set 103 --delete hostpci0",), "")
 
@@ -106,4 +107,6 @@ def test_deleting_snapshots_is_advised_only_if_no_migration_can_keep_them(volume
     world["pve01"].overrides["room-storages"] = (124, "", "")  # Do not let the state of a storage decide.
     world.vm(105, "pve02", f"{disk}\n[update]\n{disk}", status="running")
 
-    assert [step.command for step in migration_hint(world.facts(*READS), 105, "pve01") if step.command] == [command]
+    assert [
+        step.command for step in migration_hint(world.facts(*first_poll("node.drain")), 105, "pve01") if step.command
+    ] == [command]

@@ -19,6 +19,7 @@ from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_stage, make_e
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.scenarios.drain import run, running_guests
 
 pytestmark = pytest.mark.slow
@@ -41,7 +42,7 @@ def with_slow_vm(directory: Path, *, managed: bool = True, seconds: int = 400) -
 
 
 def begin(process: Process, procedure: Any = DRAIN) -> None:
-    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    planned = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     runs.start(planned, process.run_context(), "20261121-032104-0001")
 
 

@@ -23,6 +23,7 @@ from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.programs.ha import STRICT_RULES_VERSION
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.planted_comments import MARKER, stored_traces, traces_in
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.step_failures import failure_reasons
@@ -145,7 +146,7 @@ def test_resumed_reboot_keeps_the_ha_rule_suspended_until_the_current_node_is_do
         if running_guests(stage).get(120, "pve03") != "pve03":
             process.die()
 
-    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    planned = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     process.on_kill_point = die
     with pytest.raises(Killed):
         runs.start(planned, process.run_context(), "20261121-032104-0001")
@@ -177,7 +178,7 @@ def test_resumed_drain_or_reboot_keeps_track_of_the_suspended_ha_rule_at_every_k
     tmp_path: Path, procedure: Any
 ) -> None:
     def begin(process: Process) -> None:
-        planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+        planned = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
         runs.start(planned, process.run_context(), "20261121-032104-0001")
 
     def check(stage: Stage, kill_point: int) -> None:
@@ -206,7 +207,7 @@ def test_undo_or_clean_restores_the_suspended_ha_rule_after_the_guest_is_back(
         if running_guests(stage).get(103, "pve02") != "pve02":
             process.die()
 
-    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    planned = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     process.on_kill_point = die
     with pytest.raises(Killed):
         runs.start(planned, process.run_context(), "20261121-032104-0001")

@@ -8,8 +8,8 @@ import pytest
 
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.engine import journal_copies
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import RunState
-from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.maintenance.command import undrain_from_journals
 from pvefleet.features.maintenance.drain_node import Drain
 from pvefleet.features.maintenance.undrain_node import Undrain
@@ -95,7 +95,7 @@ def test_the_next_undrain_orders_ha_to_repeat_a_failed_migration(stage: Stage) -
 def test_undrain_verification_fails_at_once_while_the_node_is_still_in_maintenance(stage: Stage) -> None:
     run(stage, Drain("pve02"))
     procedure = undrain(stage)
-    facts = stage.process("plan").run_context().observe(procedure.reads | guest_state.READS)
+    facts = stage.process("plan").run_context().observe(plan_reads(procedure))
     *_, last = procedure.lanes(procedure.premise(facts))
     (verify,) = last.steps
 

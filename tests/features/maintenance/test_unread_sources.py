@@ -9,6 +9,7 @@ import pytest
 from pvefleet.core.errors import Refused
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.facts.cluster import script_for_sections
 from pvefleet.features.maintenance.drain_node import Drain
@@ -16,11 +17,12 @@ from pvefleet.features.maintenance.guest_verdicts import guest_verdicts
 from pvefleet.features.maintenance.options import DrainOptions
 from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_stage, make_drain_world
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 TIMED_OUT = (124, "", "")
 DRAIN = Drain("pve02", stop_rest=True)
 SOURCE_NAMES = sorted(
-    {source.name for section in script_for_sections(*DRAIN.reads).sections for source in section.sources}
+    {source.name for section in script_for_sections(*plan_reads(DRAIN)).sections for source in section.sources}
 )
 
 
@@ -36,7 +38,7 @@ def test_drain_shuts_no_guest_down_because_a_source_timed_out(source: str) -> No
     for nodes in (("pve02",), ("pve03",), ("pve01", "pve03"), ("pve01", "pve02", "pve03")):
         world = make_drain_world()
         world.guest(104, {"pve03": 60})
-        facts = time_out_source(world, source, *nodes).facts(*DRAIN.reads)
+        facts = facts_for(DRAIN, time_out_source(world, source, *nodes))
         try:
             verdicts = guest_verdicts(facts, "pve02", DRAIN.drain_options)
         except Refused:
@@ -50,7 +52,7 @@ def test_drain_shuts_no_guest_down_because_a_source_timed_out(source: str) -> No
 def test_drain_is_refused_for_a_slow_pvesm_and_still_plans_the_migrations() -> None:
     world = time_out_source(make_drain_world(), "room-storages", "pve01", "pve03")
 
-    report = planning.plan(DRAIN, world.facts(*DRAIN.reads), ()).report
+    report = planning.plan(DRAIN, facts_for(DRAIN, world), ()).report
 
     assert report.refusals == ("FOV-W-0026:pve01", "FOV-W-0026:pve03")
     assert "could not read pvesm status on pve01" in report.findings[0].message
@@ -62,7 +64,11 @@ def test_drain_migrates_the_guests_once_the_unread_source_is_accepted(tmp_path: 
     stage = make_drain_stage(tmp_path / "stage")
     time_out_source(stage.world, "room-storages", "pve01", "pve03")
     context = stage.process("drain").run_context()
-    planned = planning.plan(DRAIN, context.observe(DRAIN.reads), [Accept("FOV-W-0026", "", "NFS is slow")])
+    planned = planning.plan(
+        DRAIN,
+        facts_for(DRAIN, context, [Accept("FOV-W-0026", "", "NFS is slow")]),
+        [Accept("FOV-W-0026", "", "NFS is slow")],
+    )
 
     report = runs.start(planned, context, "20261121-032104-0001")
 
@@ -73,7 +79,7 @@ def test_drain_migrates_the_guests_once_the_unread_source_is_accepted(tmp_path: 
 def test_drain_prefers_a_target_node_whose_storages_could_be_verified() -> None:
     world = time_out_source(make_drain_world(), "room-storages", "pve01")
 
-    verdicts = guest_verdicts(world.facts(*DRAIN.reads), "pve02", DrainOptions())
+    verdicts = guest_verdicts(facts_for(DRAIN, world), "pve02", DrainOptions())
 
     assert {(migration.target, migration.unverified) for migration in verdicts.migrations} == {("pve03", False)}
 
@@ -82,9 +88,7 @@ def test_drain_cannot_accept_unread_pools_when_a_replication_job_would_run() -> 
     world = make_drain_world()
     world.guest(104, {"pve01": 60, "pve03": 60})
 
-    report = planning.plan(
-        DRAIN, time_out_source(world, "zfs-datasets", "pve01", "pve03").facts(*DRAIN.reads), ()
-    ).report
+    report = planning.plan(DRAIN, facts_for(DRAIN, time_out_source(world, "zfs-datasets", "pve01", "pve03")), ()).report
 
     assert report.refusals == ("FOV-E-0027:pve02",)
 
@@ -93,6 +97,6 @@ def test_drain_honours_a_known_migration_obstacle_although_another_source_timed_
     world = time_out_source(make_drain_world(), "room-storages", "pve01", "pve03")
     world.vm(104, "pve02", SHARED_DISK_CONF.format(104) + "hostpci0: 0000:01:00.0\n", status="running")
 
-    verdicts = guest_verdicts(world.facts(*DRAIN.reads), "pve02", DRAIN.drain_options)
+    verdicts = guest_verdicts(facts_for(DRAIN, world), "pve02", DRAIN.drain_options)
 
     assert [(guest.vmid, why) for guest, why in verdicts.stops] == [(104, "hostpci0 is a passed-through host device")]

@@ -19,6 +19,7 @@ from tests.support.gates import check_name
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.drain_reboot import ORIGINAL_PLACEMENT, boot_counts
 from tests.support.scenarios.engine_gates import plan_procedure, without_gate
@@ -168,7 +169,7 @@ def test_completed_apt_task_counts_as_done_although_its_exit_status_was_lost(sta
     process = stage.process("one")
     process.on_kill_point = delete_exit_status
     report = runs.start(
-        planning.plan(UPDATE_AND_REBOOT, process.run_context().observe(UPDATE_AND_REBOOT.reads), ()),
+        planning.plan(UPDATE_AND_REBOOT, facts_for(UPDATE_AND_REBOOT, process.run_context()), ()),
         process.run_context(),
         RUN,
     )
@@ -181,7 +182,7 @@ def test_completed_apt_task_counts_as_done_although_its_exit_status_was_lost(sta
 def test_resumed_reboot_with_update_upgrades_and_reboots_once_at_every_kill_point(tmp_path: Path) -> None:
     def begin(process: Process) -> None:
         runs.start(
-            planning.plan(UPDATE_AND_REBOOT, process.run_context().observe(UPDATE_AND_REBOOT.reads), ()),
+            planning.plan(UPDATE_AND_REBOOT, facts_for(UPDATE_AND_REBOOT, process.run_context()), ()),
             process.run_context(),
             RUN,
         )

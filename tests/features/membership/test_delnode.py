@@ -13,13 +13,13 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
 from pvefleet.features.membership.delnode import LeavingNode, delnode_step
 from tests.support.conf_stage import make_conf_stage
 from tests.support.in_memory.call import Call
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 
@@ -34,7 +34,6 @@ class DeleteNodes(Procedure[Premise]):
     """A procedure that runs only the delnode step, once for each node."""
 
     name: ClassVar[str] = "cluster.a-test"
-    reads: ClassVar[frozenset[Section]] = frozenset()
 
     nodes: tuple[str, ...]
     staying: tuple[str, ...]
@@ -67,7 +66,7 @@ def staged(directory: Path, *dead: str) -> Stage:
 
 
 def start(process: Process, procedure: DeleteNodes) -> RunReport:
-    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    plan = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     assert plan.report.refusals == ()
     return runs.start(plan, process.run_context(), RUN)
 

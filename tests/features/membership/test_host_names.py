@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.inventory import Inventory
 from pvefleet.engine import planning
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.procedure import Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -135,7 +136,9 @@ def planned(procedure: Callable[[NamedWorld], Procedure[Any]]) -> Callable[[Name
     def build_report(world: NamedWorld) -> object:
         instance = procedure(world)
         return planning.plan(
-            instance, facts_of(world, *(section for section in instance.reads if isinstance(section, Section))), ()
+            instance,
+            facts_of(world, *(section for section in plan_reads(instance) if isinstance(section, Section))),
+            (),
         ).report
 
     return build_report

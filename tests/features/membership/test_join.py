@@ -32,6 +32,7 @@ from tests.support.joining import (
     start_join,
     step_phases,
 )
+from tests.support.plans import facts_for
 
 
 @pytest.mark.slow
@@ -216,7 +217,7 @@ def test_api_join_stores_the_member_host_key_to_fetch_an_outdated_configuration(
     procedure = replace(join_procedure(stage, "pve03"), transport=Transport.API)
     context = replace(process.run_context(), read_secret=lambda _name: b"hunter2")
 
-    report = runs.start(planning.plan(procedure, context.observe(procedure.reads), ()), context, RUN)
+    report = runs.start(planning.plan(procedure, facts_for(procedure, context), ()), context, RUN)
 
     assert report.state is RunState.DONE, report.steps
     assert (stage.node("pve03") / "ssh/known_hosts").read_text() == "10.77.0.1 ssh-ed25519 AAAAhost1\n"
@@ -278,7 +279,7 @@ def test_final_precheck_stops_the_join_of_a_node_that_gained_a_guest_after_plann
     stage = make_join_stage(tmp_path / "stage", 2, "pve03")
     process = stage.process("one")
     procedure = join_without_gate(stage, gate)
-    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    plan = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
     def add_guest_after_start(_kill_point: int) -> None:
         if list(stage.root.glob("nodes/pve01/pvefleet/runs/*/journal")):
@@ -298,7 +299,7 @@ def test_undo_of_a_join_does_not_lower_expected_votes_while_the_members_are_part
     stage = make_join_stage(tmp_path / "stage", 2, "pve03", pve03="dies")
     process = stage.process("one")
     procedure = join_without_gate(stage, gate)
-    runs.start(planning.plan(procedure, process.run_context().observe(procedure.reads), ()), process.run_context(), RUN)
+    runs.start(planning.plan(procedure, facts_for(procedure, process.run_context()), ()), process.run_context(), RUN)
     stage.world["pve02"].partition = 1
 
     report = resume_open_run(stage.process("two"), type(procedure), runs.undo, sweep="undone")

@@ -35,6 +35,7 @@ from tests.support.joining import (
     step_phases,
 )
 from tests.support.network import Network
+from tests.support.plans import facts_for
 
 
 def override_source(source: str, text: str, exit_: int = 0, *, on: str = "pve03") -> Callable[[Stage], None]:
@@ -181,7 +182,7 @@ def test_join_plan_is_refused_for_two_joining_nodes_with_the_same_address(tmp_pa
         join_procedure(stage, "pve03"), joiners=(first, replace(second, links=((0, "10.77.0.4"), first.links[1])))
     )
 
-    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    plan = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
     assert plan.report.refusals == ("PFL-E-0011:pve04/link1",)
 
@@ -198,7 +199,7 @@ def test_join_is_refused_when_the_votes_of_the_joining_node_would_break_quorum(t
     procedure = join_procedure(process.stage, "pve03")  # type: ignore[arg-type]
     procedure = replace(procedure, joiners=tuple(replace(joiner, votes=3) for joiner in procedure.joiners))
 
-    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    plan = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
     assert plan.report.refusals == ("PFL-E-0023:pve03",)
 
@@ -253,7 +254,7 @@ def test_api_join_uses_a_member_whose_api_port_the_joining_node_can_reach(
 ) -> None:
     process, network = make_join_stage(tmp_path / "stage", 2, "pve03").process("one"), Network(closed={(closed, 8006)})
     procedure = replace(join_procedure(process.stage, "pve03"), through=through, transport=transport)  # type: ignore[arg-type]
-    facts = process.run_context().observe(procedure.reads)
+    facts = facts_for(procedure, process.run_context())
     pairs = supplement_from_facts(facts, network.probe_all_pairs(select_participants(facts, procedure.joiners)))
 
     plan = planning.plan(replace(procedure, pairs=pairs), facts, ())

@@ -23,6 +23,7 @@ from tests.support.joining import (
     nodes_that_ran_pvecm_add,
     plan_join,
 )
+from tests.support.plans import facts_for
 
 
 def test_join_without_redo_qdevice_is_refused_when_the_cluster_has_a_qdevice(tmp_path: Path) -> None:
@@ -40,7 +41,7 @@ def test_join_removes_the_qdevice_first_and_restores_it_for_an_even_node_count(
     process = stage.process("one")
     procedure = replace(join_procedure(stage, *newcomers), redo_qdevice=True)
 
-    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    plan = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     report = runs.start(plan, process.run_context(), RUN)
 
     assert plan.report.refusals == ()
@@ -60,7 +61,7 @@ def test_join_removes_the_qdevice_first_and_restores_it_for_an_even_node_count(
 def plan_and_join(stage: Stage, *names: str, redo: bool) -> tuple[planning.Planned, list[str]]:
     """Join the nodes unless the plan is refused. Return the plan and the ``pvecm`` commands in the order they ran."""
     process, procedure = stage.process("one"), replace(join_procedure(stage, *names), redo_qdevice=redo)
-    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    plan = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     if not plan.report.refusals:
         report = runs.start(plan, process.run_context(), RUN)
         assert report.state is RunState.DONE, report.steps
@@ -109,7 +110,7 @@ def test_resumed_rejoin_of_a_half_joined_node_with_a_qdevice_succeeds_at_every_k
     def begin(process: Process) -> None:
         procedure = replace(join_procedure(process.stage, "pve03"), redo_qdevice=True)  # type: ignore[arg-type]
         context = process.run_context()
-        runs.start(planning.plan(procedure, context.observe(procedure.reads), ()), context, RUN)
+        runs.start(planning.plan(procedure, facts_for(procedure, context), ()), context, RUN)
 
     kill_sweep.sweep(tmp_path, lambda root: make_manual_join_stage(root, "request"), begin, check)
 

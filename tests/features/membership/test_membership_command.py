@@ -10,7 +10,7 @@ import pytest
 from pvefleet.cli.change import ProcedureWithFacts
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import Refused
-from pvefleet.facts.runs.storage import PLAN_SECTIONS
+from pvefleet.engine.planning import plan_reads
 from pvefleet.features.membership import membership_command as membership
 from pvefleet.features.membership.create import CreateCluster
 from pvefleet.features.membership.join import JoinCluster
@@ -83,5 +83,5 @@ def test_create_and_join_commands_poll_exactly_the_sections_their_procedures_rea
 
     created = membership.create(fleet_of(new, "pve01"), "lab", addresses=(), votes="1")
 
-    assert created.poll.sections == CreateCluster.reads | PLAN_SECTIONS
-    assert join(fleet_of(world, "pve03")).poll.sections == JoinCluster.reads | PLAN_SECTIONS
+    assert created.poll.sections == plan_reads(CreateCluster)
+    assert join(fleet_of(world, "pve03")).poll.sections == plan_reads(JoinCluster)

@@ -14,6 +14,7 @@ from pvefleet.features.membership.preflight_network import network_findings
 from pvefleet.features.membership.preflight_records import Candidate, Pairs
 from tests.support.in_memory.world import World
 from tests.support.network import Network
+from tests.support.plans import facts_for
 
 OTHERS = ("pve01", "pve02", "pve03")
 NEW = "pve09"
@@ -134,4 +135,4 @@ def test_join_plan_omits_the_note_that_advises_previewing_the_join() -> None:
     world, pairs = probe(Network())
     join = JoinCluster((Candidate(NEW, ((0, "10.77.0.4"), (1, "10.78.0.4"))),), pairs=pairs)
 
-    assert "PFL-I-0032" not in [finding.code for finding in join.findings(world.facts(*join.reads))]
+    assert "PFL-I-0032" not in [finding.code for finding in join.findings(facts_for(join, world))]

@@ -19,6 +19,7 @@ from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.qdevice import QNETD_HOST
 from tests.support.interrupted_runs import release_stray_leases, resume_open_run
 from tests.support.kill_points import KillPoints
+from tests.support.plans import facts_for
 from tests.support.qdevice_stage import make_qdevice_stage
 
 RUN = "20261121-032104-0001"
@@ -26,7 +27,7 @@ SET_UP, REMOVE = SetUpQdevice(QNETD_HOST), RemoveQdevice(QNETD_HOST)
 
 
 def planned(process: Process, procedure: Any) -> planning.Planned:
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
 
 def start(process: Process, procedure: Any) -> RunReport:
@@ -217,7 +218,7 @@ def test_each_qdevice_gate_has_a_fault_that_no_other_gate_of_its_step_detects(tm
     for number, (procedure, step, gate, violate_gate) in enumerate(GATES):
         stage, steps = steps_of(tmp_path / str(number), procedure)
         violate_gate(stage)
-        facts = stage.process("one").run_context().observe(procedure.reads)
+        facts = facts_for(procedure, stage.process("one").run_context())
         refusing = [name_of(check) for check in steps[step].gate if not check(facts).met]
         assert refusing == [gate], step
 

@@ -12,6 +12,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import RunEvent, RunState
 from pvefleet.features.membership.former_guests import InheritedGuests
 from pvefleet.features.membership.join import JoinCluster
@@ -26,6 +27,7 @@ from tests.support.in_memory.world import World, make_storage_world
 from tests.support.join_stage import make_join_stage
 from tests.support.joining import RUN, WORKSTATION_KEY, make_manual_join_stage, plan_join
 from tests.support.outcomes import advice_after_success
+from tests.support.plans import facts_for
 from tests.support.reinstalled_node import reinstall, with_guests_on_pve02
 
 PVE02 = Candidate("pve02", ((0, "10.77.0.2"), (1, "10.78.0.2")))
@@ -40,7 +42,7 @@ def world() -> World:
 
 
 def preflight(world: World) -> dict[str, Finding]:
-    report = preflight_report(world.facts(*JoinCluster.reads), [PVE02], Pairs(()))
+    report = preflight_report(world.facts(*plan_reads(JoinCluster)), [PVE02], Pairs(()))
     return {finding.code: finding for finding in report.findings}
 
 
@@ -51,7 +53,7 @@ def plan_advised_join(world: World) -> planning.Planned:
     key, _, reason = arguments[arguments.index("--accept") + 1].partition("=")
     code, _, subject = key.partition(":")
     join = JoinCluster((PVE02,), login=WORKSTATION_KEY, redo_qdevice="--redo-qdevice" in arguments)
-    return planning.plan(join, world.facts(*join.reads), [Accept(code, subject, reason)])
+    return planning.plan(join, facts_for(join, world, [Accept(code, subject, reason)]), [Accept(code, subject, reason)])
 
 
 def test_status_lists_the_guests_and_disks_of_a_reinstalled_member_in_one_finding(world: World) -> None:
@@ -179,7 +181,7 @@ def test_join_progress_counts_the_cleanup_step_that_the_plan_shows(tmp_path: Pat
     stage = make_manual_join_stage(tmp_path / "stage", "request")
     process = stage.process("one")
     join = replace(plan_join(process, "pve03").procedure, redo_qdevice=True)  # type: ignore[type-var]
-    plan = planning.plan(join, process.run_context().observe(join.reads), ())
+    plan = planning.plan(join, facts_for(join, process.run_context()), ())
     events: list[RunEvent] = []
 
     report = runs.start(plan, replace(process.run_context(), on_event=events.append), RUN)

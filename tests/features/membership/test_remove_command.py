@@ -10,6 +10,7 @@ from pvefleet.cli.fleet import Fleet
 from pvefleet.cli.skipped_node import unlisted_node
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import Endpoint, NodeEntry
+from pvefleet.engine.planning import plan_reads
 from pvefleet.features.membership.membership_command import remove
 from pvefleet.features.membership.remove_findings import removal_findings
 from tests.support.fleets import fleet_of
@@ -29,7 +30,7 @@ def test_remove_accepts_an_unlisted_node_whose_directory_is_left_in_etc_pve() ->
     procedure = remove(fleet, dead=False, off=())
 
     assert procedure.nodes == ("pve04",)
-    facts = fleet.facts(*(section for section in procedure.reads))
+    facts = fleet.facts(*(section for section in plan_reads(procedure)))
     assert [finding.code for finding in removal_findings(facts, procedure.nodes, dead=False, provable=False)] == []
 
 

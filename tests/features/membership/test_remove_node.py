@@ -20,6 +20,7 @@ from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
+from tests.support.plans import facts_for
 from tests.support.scenarios.joining_remove_node import (
     REMOVE_RUNNING_NODE,
     REMOVE_TWO_DEAD_NODES,
@@ -151,7 +152,7 @@ def test_remove_postpones_the_qdevice_removal_while_another_node_is_offline(tmp_
     procedure = RemoveNode(("pve06",), dead=True, provable=True)
     accepts = (Accept("REM-W-0012", "pve05", "it is repaired"),)
 
-    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
+    plan = planning.plan(procedure, facts_for(procedure, process.run_context(), accepts), accepts)
     report = runs.start(plan, process.run_context(), RUN)
 
     assert "the QDevice on 192.0.2.100 must be removed after pve05 is back online" in [
@@ -326,6 +327,7 @@ def test_remove_impact_names_the_removed_nodes_and_the_guests_left_on_them(tmp_p
 
     assert alive.impact == ("powered off and permanently removed from the cluster: pve04",)
     assert plan_removal(stage.process("one"), REMOVE_TWO_DEAD_NODES).report.impact == (
+        "no guest will start by itself when quorum is restored",
         "permanently removed from the cluster: pve02, pve03",
         "guests that stay down until they are recovered: 103",
     )

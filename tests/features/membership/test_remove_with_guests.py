@@ -14,6 +14,7 @@ from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
+from tests.support.plans import facts_for
 from tests.support.scenarios.engine_gates import without_gate
 from tests.support.scenarios.joining_remove_node import confirm_power_offs
 from tests.support.scenarios.joining_remove_with_guests import (
@@ -28,7 +29,7 @@ GUESTS = {100, 101, 102, 103, 105, 110}
 
 
 def planned(process: Process, procedure: RemoveNode = DRAIN_AND_REMOVE) -> planning.Planned:
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
 
 def start(process: Process) -> RunReport:

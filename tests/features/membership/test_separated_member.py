@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.finding import Finding
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.features.membership.join import JoinCluster
 from pvefleet.features.membership.preflight_records import Candidate, Pairs
@@ -18,6 +19,7 @@ from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.reinstalled_node import separate, with_guests_on_pve02
 from tests.support.stage_operator import StageOperator
 
@@ -33,7 +35,7 @@ def separated_world(nodes: int = 3) -> World:
 
 def preflight(world: World) -> dict[str, Finding]:
     joiner = Candidate("pve02", ((0, "10.77.0.2"), (1, "10.78.0.2")))
-    report = preflight_report(world.facts(*JoinCluster.reads), [joiner], Pairs(()))
+    report = preflight_report(world.facts(*plan_reads(JoinCluster)), [joiner], Pairs(()))
     return {finding.code: finding for finding in report.findings}
 
 
@@ -83,7 +85,7 @@ def test_preflight_names_the_guests_that_were_created_or_changed_since_the_separ
 
 
 def test_removal_of_a_separated_member_does_not_advise_a_migration() -> None:
-    findings = RemoveNode(("pve02",)).findings(separated_world().facts(*RemoveNode.reads))
+    findings = RemoveNode(("pve02",)).findings(facts_for(RemoveNode(("pve02",)), separated_world()))
 
     assert [finding.commands for finding in findings if finding.code == "REM-E-0002"] == [BOTH_ENDS]
 

@@ -14,6 +14,7 @@ from pvefleet.features.migration.ha_migrate import MigrateGuest
 from pvefleet.features.migration.migrate_and_failback import Failback, Migrate
 from tests.support.drain_stage import make_drain_world
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 ROOTFS = "memory: 64\nrootfs: thin:vm-{0}-disk-0,size={1}G\n"
 LONG = "down for about 5h 10m at an assumed 1 Gbit/s"
@@ -29,7 +30,7 @@ def make_world(storage_options: str = "") -> World:
 
 
 def impact(world: World, procedure: Any) -> tuple[str, ...]:
-    report = planning.plan(procedure, world.facts(*procedure.reads), ()).report
+    report = planning.plan(procedure, facts_for(procedure, world), ()).report
     assert not report.refusals, report.guests
     return report.impact
 

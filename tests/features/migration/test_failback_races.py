@@ -20,6 +20,7 @@ from tests.support.failover_stage import make_failback_stage
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.process import Killed
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 
 pytestmark = pytest.mark.slow
 
@@ -34,7 +35,7 @@ def stage(tmp_path: Path) -> Stage:
 
 def fail_back(context: RunContext) -> RunReport:
     procedure = Failback("pve02", "101")
-    return runs.start(planning.plan(procedure, context.observe(procedure.reads), ()), context, "20261121-032104-0001")
+    return runs.start(planning.plan(procedure, facts_for(procedure, context), ()), context, "20261121-032104-0001")
 
 
 def fail_migrations(stage: Stage, error: str, *, times: int = 1) -> None:

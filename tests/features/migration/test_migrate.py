@@ -19,6 +19,7 @@ from tests.support.failover_stage import make_failback_stage
 from tests.support.in_memory.process import Killed
 from tests.support.in_memory.stage import Stage
 from tests.support.kill_points import KillPoints
+from tests.support.plans import facts_for
 from tests.support.replication_stage import start_replication
 
 RUN = "20261121-032104-0001"
@@ -32,7 +33,7 @@ def stage(tmp_path: Path) -> Stage:
 
 def start(stage: Stage, procedure: Any, *accepts: Accept, kill_at: int | None = None) -> RunReport:
     process = stage.process("one", kill_at=kill_at)
-    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
+    plan = planning.plan(procedure, facts_for(procedure, process.run_context(), accepts), accepts)
     assert plan.report.refusals == (), plan.report
     return runs.start(plan, process.run_context(), RUN)
 
@@ -40,12 +41,12 @@ def start(stage: Stage, procedure: Any, *accepts: Accept, kill_at: int | None = 
 def kill_points(directory: Path, procedure: Any) -> KillPoints:
     points = KillPoints(make_failback_stage(directory / "calm"))
     site = points.process.run_context()
-    runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, RUN)
+    runs.start(planning.plan(procedure, facts_for(procedure, site), ()), site, RUN)
     return points
 
 
 def planned(stage: Stage, procedure: Any) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ()).report
+    return planning.plan(procedure, facts_for(procedure, stage.process("plan").run_context()), ()).report
 
 
 def refusals(stage: Stage, procedure: Any) -> tuple[str, ...]:
@@ -54,7 +55,7 @@ def refusals(stage: Stage, procedure: Any) -> tuple[str, ...]:
 
 def reasons_to_stay(stage: Stage, procedure: Any) -> list[str]:
     """Return the reason for each guest that the plan does not move."""
-    plan = planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ())
+    plan = planning.plan(procedure, facts_for(procedure, stage.process("plan").run_context()), ())
     return [row.why for row in plan.report.guests if not row.target]
 
 
@@ -116,7 +117,9 @@ def test_failback_refuses_a_guest_still_running_on_the_target_despite_accepted_d
     accept = Accept(UNREPLICATED_DATA, "100", "the shop was closed")
     process = stage.process("plan")
 
-    plan = planning.plan(Failback("pve02", "100"), process.run_context().observe(Failback.reads), [accept])
+    plan = planning.plan(
+        Failback("pve02", "100"), facts_for(Failback("pve02", "100"), process.run_context(), [accept]), [accept]
+    )
 
     assert plan.report.refusals == ("enable/100-0: guest 100 is running on pve02",)
 

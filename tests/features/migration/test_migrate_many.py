@@ -11,6 +11,7 @@ from pvefleet.engine.reports.runs import PlanReport, RunReport, RunState
 from pvefleet.features.migration.migrate_and_failback import Migrate
 from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_world
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 
 
 @pytest.fixture
@@ -19,7 +20,7 @@ def stage(tmp_path: Path) -> Stage:
 
 
 def planned(stage: Stage, procedure: Migrate) -> planning.Planned:
-    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, stage.process("plan").run_context()), ())
 
 
 def plan(stage: Stage, procedure: Migrate) -> PlanReport:

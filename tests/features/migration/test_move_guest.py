@@ -20,18 +20,19 @@ from tests.support.drain_stage import SHARED_DISK_CONF
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.scenarios.drain_move_guest import make_ha_migration_stage, node_of_ha_resource
 
 RUN = "20261121-032104-0001"
 
 
 def plan(stage: Stage, procedure: Any, *accepts: Accept) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), accepts).report
+    return planning.plan(procedure, facts_for(procedure, stage.process("plan").run_context(), accepts), accepts).report
 
 
 def run(stage: Stage, procedure: Any) -> RunReport:
     process = stage.process("one")
-    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    planned = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     assert planned.report.refusals == (), planned.report
     return runs.start(planned, process.run_context(), RUN)
 
@@ -109,7 +110,7 @@ def test_ha_migrate_sends_no_crm_command_while_the_resource_is_in_request_start(
 
     process = stage.process("one")
     procedure = MigrateGuest("100", "pve03")
-    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    planned = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     assert runs.start(planned, process.run_context(), RUN).state is RunState.DONE
     assert states == ["started"]
 
@@ -195,7 +196,7 @@ def test_a_killed_ha_migrate_ends_on_the_target_after_resume_and_the_source_afte
 ) -> None:
     def begin(process: Process) -> None:
         procedure = MigrateGuest("100", "pve03")
-        planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+        planned = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
         runs.start(planned, process.run_context(), RUN)
 
     def check(stage: Stage, kill_point: int) -> None:

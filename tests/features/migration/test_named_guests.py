@@ -11,13 +11,14 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.reports.runs import PlanReport, RunState
 from pvefleet.features.migration.migrate_and_failback import Failback, Migrate, Switchover
 from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_stage, make_drain_world
+from tests.support.plans import facts_for
 
 
 def planned(procedure: Any, line: str = "") -> PlanReport:
     """Plan with guests 110 and 111 on pve01, both on shared storage. *line* is added to guest 111."""
     world = make_drain_world()
     world.vm(111, "pve01", SHARED_DISK_CONF.format(111) + line, status="running")
-    return planning.plan(procedure, world.facts(*procedure.reads), ()).report
+    return planning.plan(procedure, facts_for(procedure, world), ()).report
 
 
 @pytest.mark.slow
@@ -25,7 +26,7 @@ def test_failback_moves_a_named_guest_on_shared_storage(tmp_path: Path) -> None:
     stage, failback = make_drain_stage(tmp_path / "stage"), Failback("pve02", "110")
     site = stage.process("failback").run_context()
 
-    report = runs.start(planning.plan(failback, site.observe(failback.reads), ()), site, "20261121-032104-0001")
+    report = runs.start(planning.plan(failback, facts_for(failback, site), ()), site, "20261121-032104-0001")
 
     assert report.state is RunState.DONE
     assert stage.world["pve02"].vms.get(110) == "running"

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.engine import planning, runs
+from pvefleet.engine.planning import plan_reads
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.features.guests.placement.node_fit import can_migrate
 from pvefleet.features.guests.placement.storage_map import StorageMap
@@ -15,6 +16,7 @@ from pvefleet.features.migration.migrate_and_failback import Migrate
 from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 IMAGES = [("local-lvm", "lvmthin", "vm-100-cloudinit"), ("files", "dir", "100/vm-100-cloudinit.qcow2")]
 
@@ -35,7 +37,7 @@ def test_a_migration_frees_the_old_image_only_on_the_target(storage: str, kind: 
     stage = Stage(tmp_path, world_with_old_image(storage, kind, name))
     context, procedure = stage.process("one").run_context(), Migrate("pve02", "100")
 
-    report = runs.start(planning.plan(procedure, context.observe(procedure.reads), ()), context, "20261121-032104-0001")
+    report = runs.start(planning.plan(procedure, facts_for(procedure, context), ()), context, "20261121-032104-0001")
 
     assert (report.state, stage.world.owners[100]) == (RunState.DONE, "pve02")
     assert [run for run in stage.commands_run if "pvesm free" in run[1]] == [("pve02", f"pvesm free {storage}:{name}")]
@@ -43,7 +45,7 @@ def test_a_migration_frees_the_old_image_only_on_the_target(storage: str, kind: 
 
 @pytest.mark.parametrize(("storage", "kind", "name"), IMAGES)
 def test_the_old_image_blocks_a_migration_by_ha(storage: str, kind: str, name: str) -> None:
-    facts = world_with_old_image(storage, kind, name).facts(*Migrate.reads)
+    facts = world_with_old_image(storage, kind, name).facts(*plan_reads(Migrate))
     guest = facts.guests_by_vmid[100]
 
     (obstacle,) = can_migrate(facts, guest, "pve02", by_ha=True).obstacles
@@ -55,7 +57,7 @@ def test_the_old_image_blocks_a_migration_by_ha(storage: str, kind: str, name: s
 def test_the_old_image_is_found_under_its_name_on_the_target_storage() -> None:
     world = world_with_old_image(*IMAGES[0])
     world.storage_contents["pve02"]["files", "dir"] = ("100/vm-100-cloudinit.raw",)
-    facts = world.facts(*Migrate.reads)
+    facts = world.facts(*plan_reads(Migrate))
 
     images = cloud_init_images(facts, facts.guests_by_vmid[100], "pve02", StorageMap.parse("files"))
 
@@ -65,6 +67,6 @@ def test_the_old_image_is_found_under_its_name_on_the_target_storage() -> None:
 def test_an_image_on_an_unlisted_storage_does_not_count_as_removed() -> None:
     world = world_with_old_image(*IMAGES[0])
     world.storage_contents["pve01"] = {("local-lvm", "lvmthin"): None}
-    facts, volumes = world.facts(*Migrate.reads), ("local-lvm:vm-100-cloudinit",)
+    facts, volumes = world.facts(*plan_reads(Migrate)), ("local-lvm:vm-100-cloudinit",)
 
     assert [volumes_are_absent(facts, node=node, volumes=volumes).met for node in world.nodes] == [False, False, True]

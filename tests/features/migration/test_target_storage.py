@@ -13,6 +13,7 @@ from pvefleet.features.migration.migrate_and_failback import Migrate
 from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.state.pools import Volume
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 
 @pytest.fixture
@@ -29,7 +30,7 @@ def world() -> World:
 def plan(world: World, guests: str, mapping: str) -> PlanReport:
     procedure = Migrate("pve03", guests, storage_map=StorageMap.parse(mapping))
     assert decode(Migrate, encode(procedure)) == procedure
-    return planning.plan(procedure, world.facts(*procedure.reads), ()).report
+    return planning.plan(procedure, facts_for(procedure, world), ()).report
 
 
 @pytest.mark.parametrize("mapping", ["local-zfs", "old:local-zfs"])

@@ -21,6 +21,7 @@ from tests.support.drain_stage import make_drain_world
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.qdevice import QNETD_HOST, QDeviceModel
 from tests.support.in_memory.world import make_storage_world
+from tests.support.plans import facts_for
 from tests.support.providers import add_server_vm, serve_nas_from_pve02
 from tests.support.scenarios.evidence_expected_votes import RUN, make_proof
 from tests.support.staged_fleet import fleet_for_stage
@@ -114,7 +115,7 @@ def after_forced_quorum(tmp_path: Path) -> ClusterWithBmc:
     stage.proofs = (make_proof("pve02"), make_proof("pve03"))
     process = stage.process("one")
     procedure = SetExpectedVotes(1, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled")))
-    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    plan = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     runs.start(plan, process.run_context(), RUN)
     stage.world["pve03"].unreachable, stage.world["pve03"].corosync = None, "running"
     stage.world.expected = None

@@ -31,6 +31,7 @@ from pvefleet.features.replication.update import EnableJob
 from tests.support.failover_world import make_failover_world
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 DAY = 86400
 AGES = (10 * DAY, 2 * DAY, 3600, 300)
@@ -175,7 +176,7 @@ def risky_procedures(cluster: Cluster) -> Iterator[Procedure[Any]]:
 
 def plan_accepting_all_risks(procedure: Procedure[Any], cluster: Cluster) -> planning.Planned | None:
     """Return the plan with all acceptable findings accepted, or None if the procedure is still refused."""
-    facts = cluster.world().facts(*procedure.reads)
+    facts = facts_for(procedure, cluster.world())
     try:
         first = planning.plan(procedure, facts, ())
         accepts = [

@@ -23,6 +23,7 @@ from pvefleet.features.replication.update import EnableJob
 from pvefleet.model.replicas.jobs import JobPlace, replication_view
 from tests.support.in_memory.state.pools import GIB
 from tests.support.in_memory.world import World, make_storage_world
+from tests.support.plans import facts_for
 
 SETTINGS = JobSettings("*/15")
 CHANGES = (
@@ -48,7 +49,7 @@ def plan(change: Procedure[Any], free_gib: float, *accepts: Accept) -> PlanRepor
     world = cluster(free_gib)
     if isinstance(change, EnableJob):
         world.job("100-0", "pve03", disable=1)
-    return planning.plan(change, world.facts(*change.reads), accepts).report
+    return planning.plan(change, facts_for(change, world, accepts), accepts).report
 
 
 @pytest.mark.parametrize("change", CHANGES, ids=lambda change: change.name)

@@ -20,6 +20,7 @@ from tests.support.in_memory.world import make_storage_world
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.operation_count import count_operations
+from tests.support.plans import facts_for
 from tests.support.replication_stage import make_replication_stage
 
 RUN = "20261121-032104-0001"
@@ -55,7 +56,7 @@ def stage(tmp_path: Path) -> Stage:
 
 
 def make_plan(process: Process, procedure: ApplyJobs) -> planning.Planned:
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
 
 def plan(stage: Stage, *entries: Declaration, prune: bool = False) -> PlanReport:
@@ -163,7 +164,7 @@ def test_accepting_data_loss_for_one_replication_job_does_not_cover_another_job(
     process = stage.process("one")
     procedure = ApplyJobs((entry("100,102", *BOTH),))
     accepts = (Accept("JOB-E-0005", "102-0", "its disk was saved"),)
-    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
+    planned = planning.plan(procedure, facts_for(procedure, process.run_context(), accepts), accepts)
     assert step_ids(planned.report) == ["update/100-0", "update/102-0"]
 
     def write(_moment: int) -> None:
@@ -217,7 +218,7 @@ def test_the_planning_cost_of_replication_apply_grows_linearly_with_the_entries(
             if vmid % 2:
                 world.job(f"{vmid}-0", "pve02")
         procedure = ApplyJobs(tuple(entry(str(vmid), *BOTH, schedule="*/5") for vmid in range(100, 100 + count)))
-        facts = world.facts(*procedure.reads)
+        facts = facts_for(procedure, world)
         assert len(step_ids(planning.plan(procedure, facts, ()).report)) == count
         return count_operations(lambda: planning.plan(procedure, replace(facts), ()))
 

@@ -12,6 +12,7 @@ from pvefleet.features.replication.declared_jobs import Declaration
 from pvefleet.features.replication.run import RunJob
 from pvefleet.features.replication.update import EnableJob
 from tests.support.in_memory.world import World, make_storage_world
+from tests.support.plans import facts_for
 
 LIMITED = JobSettings("*/15", rate=2.0)
 DURATION = "in about 35m at the limit of 1.9 MiB/s"
@@ -26,7 +27,7 @@ def world() -> World:
 
 
 def impact(world: World, change) -> tuple[str, ...]:
-    return planning.plan(change, world.facts(*change.reads), ()).report.impact
+    return planning.plan(change, facts_for(change, world), ()).report.impact
 
 
 def test_a_first_run_sends_the_whole_disk_at_the_rate_of_its_job(world: World) -> None:
@@ -46,7 +47,7 @@ def test_the_amount_is_unknown_if_a_pool_was_not_read(world: World) -> None:
     world.job("100-0", "pve02")
     world["pve02"].overrides["zfs-datasets"] = (124, "", "")
     change = RunJob("100-0")
-    facts = world.facts(*change.reads)
+    facts = facts_for(change, world)
 
     assert change.impact(change.premise(facts), facts) == ("no downtime; to copy: changes of unknown size",)
 
@@ -76,6 +77,6 @@ def test_the_duration_of_a_first_run_is_unknown_if_a_pool_was_not_read(world: Wo
     if isinstance(change, EnableJob):
         world.job("100-0", "pve03", disable=1)
     world[node].overrides["zfs-datasets"] = (124, "", "")
-    facts = world.facts(*change.reads)
+    facts = facts_for(change, world)
 
     assert "the size and duration of the next run are unknown: job 100-0" in change.impact(change.premise(facts), facts)

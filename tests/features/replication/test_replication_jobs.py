@@ -30,6 +30,7 @@ from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.pending_imports import add_import
+from tests.support.plans import facts_for
 from tests.support.replication_stage import job_options, make_replication_stage
 
 RUN = "20261121-032104-0001"
@@ -43,7 +44,7 @@ def stage(tmp_path: Path) -> Stage:
 
 
 def make_plan(process: Process, procedure: Procedure[Any], *accepts: Accept) -> planning.Planned:
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
+    return planning.plan(procedure, facts_for(procedure, process.run_context(), accepts), accepts)
 
 
 def plan(stage: Stage, procedure: Procedure[Any], *accepts: Accept) -> PlanReport:
@@ -103,7 +104,7 @@ def test_the_replication_create_plan_lists_the_next_runs_in_the_source_time_zone
 
 def test_replication_create_passes_the_cluster_node_name_to_pvesr(stage: Stage) -> None:
     """The name of the node in hosts.toml can differ from its name in the cluster."""
-    facts = stage.world.facts(*CREATE.reads)
+    facts = facts_for(CREATE, stage.world)
     facts = replace(facts, nodes=tuple(replace(node, name=f"lab-{node.name}") for node in facts.nodes))
 
     report = planning.plan(CreateJob(100, "lab-pve03", JobSettings("*/15")), facts, ()).report

@@ -14,6 +14,7 @@ from pvefleet.features.replication.run import RunJob
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.programs.replication import SCHEDULER_SECONDS
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 from tests.support.replication_stage import job_options, make_replication_stage, start_replication
 
 SCHEDULE_NOW_ON_OWNER = ("pve01", "pvesr schedule-now 100-0")
@@ -26,7 +27,7 @@ def stage(tmp_path: Path) -> Stage:
 
 def make_plan(process: Process) -> planning.Planned:
     procedure = RunJob("100-0")
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
 
 def plan(stage: Stage) -> PlanReport:

@@ -18,7 +18,6 @@ from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.engine.steps import Revert
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.section import Section
 from pvefleet.features.guests.replicas.jobs import job_is_disabled, job_is_enabled
 from pvefleet.features.replication.steps import disable_step, enable_step
 from pvefleet.model.verdict import evaluate
@@ -27,6 +26,7 @@ from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import make_storage_world
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 OFF, ON = "pvesr disable 100-0", "pvesr enable 100-0"
@@ -42,7 +42,6 @@ class Pause(Procedure[Premise]):
     """A procedure that disables a replication job temporarily and then enables it again."""
 
     name: ClassVar[str] = "test.pause"
-    reads: ClassVar[frozenset[Section]] = frozenset({REPLICATION})
 
     job: str = "100-0"
 
@@ -68,7 +67,7 @@ def make_stage(directory: Path) -> Stage:
 
 
 def start(process: Process) -> RunReport:
-    planned = planning.plan(Pause(), process.run_context().observe(Pause.reads), ())
+    planned = planning.plan(Pause(), facts_for(Pause(), process.run_context()), ())
     assert planned.report.refusals == ()
     return runs.start(planned, process.run_context(), RUN)
 

@@ -21,6 +21,7 @@ from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.pools import DATA
 from tests.support.in_memory.world import World
 from tests.support.owed_stage import make_plain_world
+from tests.support.plans import facts_for
 from tests.support.rescue_stage import record_failover
 from tests.support.runbooks import with_a_recovered_guest
 
@@ -228,7 +229,7 @@ def with_returned_node() -> World:
 
 
 def test_salvage_keeps_a_small_unreplicated_write_of_a_recovered_container_with_an_enabled_job() -> None:
-    volumes = Salvage("pve02").premise(with_returned_node().facts(*Salvage.reads)).volumes
+    volumes = Salvage("pve02").premise(facts_for(Salvage("pve02"), with_returned_node())).volumes
 
     assert [volume.dataset for volume in volumes] == [f"{DATA}/subvol-301-disk-0"]
 
@@ -240,7 +241,7 @@ def test_guest_salvage_is_refused_if_reading_the_replication_storage_or_guest_co
         node.overrides[source] = (124, "", "")
 
     with pytest.raises(Refused, match=r"could not be read"):
-        Salvage("pve02").premise(world.facts(*Salvage.reads))
+        Salvage("pve02").premise(facts_for(Salvage("pve02"), world))
 
 
 def test_lost_node_runbook_fails_back_a_guest_on_shared_storage_that_was_already_failed_over() -> None:

@@ -17,6 +17,7 @@ from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
+from tests.support.plans import facts_for
 from tests.support.scenarios.apply_snapshots import (
     APPLY,
     EXPECTED_SNAPSHOTS,
@@ -30,7 +31,7 @@ RUN = "20261121-032104-0001"
 
 
 def planned(process: Process, apply: ApplySnapshots = APPLY, *accepts: Accept) -> planning.Planned:
-    return planning.plan(apply, process.run_context().observe(apply.reads), accepts)
+    return planning.plan(apply, facts_for(apply, process.run_context(), accepts), accepts)
 
 
 def start(process: Process, apply: ApplySnapshots = APPLY, *accepts: Accept) -> RunReport:

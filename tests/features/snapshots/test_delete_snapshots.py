@@ -26,6 +26,7 @@ from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.operation_count import count_operations
 from tests.support.pasting import refusals_for_command
+from tests.support.plans import facts_for
 from tests.support.scenarios.delete_snapshots import DAY, prune, world_with_snapshot_history
 
 RUN = "20261121-032104-0001"
@@ -36,7 +37,7 @@ def delete(name: str, guests: str = "@all", **options: Any) -> DeleteSnapshots:
 
 
 def planned(process: Process, procedure: Any, *accepts: Accept) -> planning.Planned:
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
+    return planning.plan(procedure, facts_for(procedure, process.run_context(), accepts), accepts)
 
 
 def run(stage: Stage, procedure: Any, *accepts: Accept) -> RunReport:
@@ -384,7 +385,7 @@ def test_the_prune_plan_grows_linearly_with_the_guests(tmp_path: Path) -> None:
         cluster = make_storage_world()
         for vmid in range(100, 100 + guests):
             cluster.vm(vmid, f"pve{vmid % 3 + 1:02d}", text)
-        facts = Stage(tmp_path / str(guests), cluster).process("one").run_context().observe(procedure.reads)
+        facts = facts_for(procedure, Stage(tmp_path / str(guests), cluster).process("one").run_context())
         assert len(planning.plan(procedure, facts, ()).report.steps) == guests
         # A copy of the facts has no cached results.
         return count_operations(lambda: planning.plan(procedure, replace(facts), ()))
@@ -403,9 +404,7 @@ def test_the_prune_plan_grows_linearly_with_the_snapshots_of_a_guest(tmp_path: P
         for vmid in range(100, 105):
             cluster.vm(vmid, "pve01", text)
         procedure = prune(Keep(last=3))
-        facts = (
-            Stage(tmp_path / str(snapshots_per_guest), cluster).process("one").run_context().observe(procedure.reads)
-        )
+        facts = facts_for(procedure, Stage(tmp_path / str(snapshots_per_guest), cluster).process("one").run_context())
         return count_operations(lambda: planning.plan(procedure, facts, ()))
 
     assert operations(500) <= 12 * operations(50)

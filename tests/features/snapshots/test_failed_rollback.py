@@ -10,12 +10,14 @@ import pytest
 from pvefleet.core.errors import ExitCode
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.demands import poll_for
 from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.features.guests.unlock import RemoveLock
 from pvefleet.features.snapshots.rollback import RollbackGuest
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.scenarios.create_snapshots import kill_snapshot_task
 from tests.support.scenarios.snapshots_rollback_guest import (
     RUN,
@@ -78,8 +80,9 @@ def test_resuming_a_failed_rollback_removes_the_lock_of_its_own_task(tmp_path: P
 
 def test_a_rollback_lock_that_appears_after_the_plan_is_not_removed(tmp_path: Path) -> None:
     site = Stage(tmp_path / "plan", world_with_three_snapshots()).process("plan").run_context()
-    (lane,) = planning.plan(make_rollback(), site.observe(RollbackGuest.reads), ()).lanes
-    later = Stage(tmp_path / "later", locked_world()).process("later").run_context().observe(RollbackGuest.reads)
+    (lane,) = planning.plan(make_rollback(), facts_for(make_rollback(), site), ()).lanes
+    context = Stage(tmp_path / "later", locked_world()).process("later").run_context()
+    later = poll_for(context.observe, lane.steps[0].gate)
 
     reasons = {check(later).why for check in lane.steps[0].gate}
 
@@ -181,7 +184,11 @@ def test_a_completed_rollback_is_not_advised_again_if_a_later_step_fails(tmp_pat
 def test_removing_a_rollback_lock_advises_repeating_the_rollback(tmp_path: Path) -> None:
     stage = Stage(tmp_path, locked_world())
     site = stage.process("unlock").run_context()
-    plan = planning.plan(RemoveLock("100"), site.observe(RemoveLock.reads), [Accept("SNT-W-0013", "100", "known")])
+    plan = planning.plan(
+        RemoveLock("100"),
+        facts_for(RemoveLock("100"), site, [Accept("SNT-W-0013", "100", "known")]),
+        [Accept("SNT-W-0013", "100", "known")],
+    )
 
     report = runs.start(plan, site, LATER_RUN)
 

@@ -13,6 +13,7 @@ from pvefleet.features.snapshots.retention import Keep
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.scenarios.delete_snapshots import DAY, prune, world_with_snapshot_history
 
 YEAR = 365 * DAY
@@ -32,7 +33,7 @@ def shift(world: World, seconds: int, *names: str) -> None:
 
 def plan(directory: Path, world: World, procedure: PruneSnapshots) -> planning.Planned:
     context = Stage(directory, world).process("one").run_context()
-    return planning.plan(procedure, context.observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, context), ())
 
 
 def selected(planned: planning.Planned) -> list[str]:

@@ -20,6 +20,7 @@ from pvefleet.features.snapshots.retention import Keep
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World, make_storage_world
+from tests.support.plans import facts_for
 from tests.support.scenarios.delete_snapshots import prune
 from tests.support.scenarios.snapshots_rollback_guest import RUN, make_rollback, world_with_three_snapshots
 
@@ -52,7 +53,7 @@ def replicated() -> World:
 
 
 def plan(cluster: World, procedure: Procedure[Any], *accepts: Accept) -> planning.Planned:
-    return planning.plan(procedure, cluster.guest_facts(*procedure.reads), accepts)
+    return planning.plan(procedure, facts_for(procedure, cluster.guest_facts, accepts), accepts)
 
 
 def blocker(planned: planning.Planned, key: str) -> Finding:
@@ -64,7 +65,7 @@ def blocker(planned: planning.Planned, key: str) -> Finding:
 
 def run(stage: Stage, procedure: Procedure[Any], *accepts: Accept) -> RunState:
     site = stage.process("one").run_context()
-    planned = planning.plan(procedure, site.observe(procedure.reads), accepts)
+    planned = planning.plan(procedure, facts_for(procedure, site, accepts), accepts)
     assert planned.report.refusals == ()
     return runs.start(planned, site, RUN).state
 

@@ -12,6 +12,7 @@ from pvefleet.features.snapshots.create import CreateSnapshots
 from tests.support.in_memory.process import Killed
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import make_storage_world
+from tests.support.plans import facts_for
 from tests.support.real_kernel import output_of
 from tests.support.scenarios.create_snapshots import (
     NAME,
@@ -29,7 +30,7 @@ def plan(name: str, config: str, *, is_task_running: bool = False) -> PlanReport
     world.vm(100, "pve01", config)
     if is_task_running:
         world.task("pve01", "qmsnapshot", 100)
-    return planning.plan(CreateSnapshots("100", name), world.facts(*CreateSnapshots.reads), ()).report
+    return planning.plan(CreateSnapshots("100", name), facts_for(CreateSnapshots("100", name), world), ()).report
 
 
 @pytest.mark.parametrize("config", [CONFIG, CONFIG.replace("lock: snapshot\n", "")], ids=["locked", "unlocked"])

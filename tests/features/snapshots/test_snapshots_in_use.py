@@ -17,6 +17,7 @@ from pvefleet.features.snapshots.report import OrphansReport
 from pvefleet.features.snapshots.rollback import RollbackGuest
 from tests.support.in_memory.state.storages import volumes_answer
 from tests.support.in_memory.world import World, make_storage_world
+from tests.support.plans import facts_for
 from tests.support.storage_captures import storage_capture
 
 
@@ -26,7 +27,7 @@ def orphans_report(world: World) -> OrphansReport:
 
 def rollback_refusals(world: World, vmid: int, snapshot: str) -> tuple[str, ...]:
     rollback = RollbackGuest(str(vmid), snapshot, 1)
-    return planning.plan(rollback, world.guest_facts(*rollback.reads), ()).report.refusals
+    return planning.plan(rollback, facts_for(rollback, world.guest_facts), ()).report.refusals
 
 
 def with_snapshots(disks: str, *names: str) -> str:

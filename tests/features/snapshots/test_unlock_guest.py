@@ -22,6 +22,7 @@ from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import make_storage_world
 from tests.support.interrupted_runs import release_stray_leases, resume_open_run
 from tests.support.kill_points import KillPoints
+from tests.support.plans import facts_for
 from tests.support.scenarios.create_snapshots import kill_snapshot_task
 
 
@@ -34,7 +35,7 @@ def stage_with_lock(directory: Path, lock: str = "") -> Stage:
 
 def planned(stage: Stage, *accepts: Accept, guest: str = "100") -> planning.Planned:
     procedure = UnlockGuest(guest)
-    return planning.plan(procedure, stage.process("one").run_context().observe(procedure.reads), accepts)
+    return planning.plan(procedure, facts_for(procedure, stage.process("one").run_context(), accepts), accepts)
 
 
 def finding_codes(report: PlanReport) -> list[str]:
@@ -147,7 +148,7 @@ def test_any_lock_left_by_a_killed_snapshot_run_can_be_removed_after_cleaning_th
 
     def begin(process: Process) -> None:
         site = process.run_context()
-        runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
+        runs.start(planning.plan(procedure, facts_for(procedure, site), ()), site, "20261121-032104-0001")
 
     points = KillPoints(make_stage(tmp_path / "calm"))
     begin(points.process)

@@ -19,6 +19,7 @@ from pvefleet.features.snapshots.retention import Keep
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.scenarios.snapshots_rollback_guest import (
     OLD_MACHINE,
     RUN,
@@ -30,7 +31,7 @@ from tests.support.scenarios.snapshots_rollback_guest import (
 
 
 def plan(procedure: Any, world: World) -> PlanReport:
-    return planning.plan(procedure, world.facts(*procedure.reads), ()).report
+    return planning.plan(procedure, facts_for(procedure, world), ()).report
 
 
 @pytest.mark.parametrize("line", [TPM, OLD_MACHINE])

@@ -8,6 +8,7 @@ import pytest
 
 from pvefleet.core.finding import Finding
 from pvefleet.engine import planning
+from pvefleet.engine.planning import plan_reads
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.section import OtherCluster
 from pvefleet.features.guest_power.procedures import StartGuests
@@ -44,7 +45,7 @@ def test_status_advises_one_working_command_to_start_a_rejoined_nodes_onboot_gue
         "onboot guests 101, 104 on pve02 were not started: pve02 joined the cluster after it had booted"
     )
     assert (finding.commands, fix_problem(finding)) == (("fab guest.start 101,104",), "")
-    facts = world.facts(*StartGuests.reads - {OtherCluster()})
+    facts = world.facts(*plan_reads(StartGuests) - {OtherCluster()})
     assert not planning.plan(StartGuests("101,104"), facts, ()).report.refusals
     assert check_report(world.facts(*checked_sections()), only=("GST",)).findings == (finding,)
 

@@ -19,6 +19,7 @@ from tests.support.fixes import fix_problem
 from tests.support.in_memory.process import Killed
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 RESTART = RestartCorosync()
@@ -31,7 +32,7 @@ def stage(tmp_path: Path) -> Stage:
     process = stage.process("one", on_kill_point=lambda _: process.die() if stage.commands_run else None)
     site = process.run_context()
     with pytest.raises(Killed):
-        runs.start(planning.plan(RESTART, site.observe(RESTART.reads), ()), site, RUN)
+        runs.start(planning.plan(RESTART, facts_for(RESTART, site), ()), site, RUN)
     return stage
 
 

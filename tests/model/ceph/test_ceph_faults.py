@@ -9,7 +9,7 @@ import pytest
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.engine.acceptance import Accept
-from pvefleet.facts.storage.ceph import CEPH
+from pvefleet.facts.storage.ceph import CEPH, CEPH_STOP
 from pvefleet.features.maintenance import ceph_steps
 from pvefleet.features.maintenance.reboot_nodes import Reboot
 from pvefleet.features.status.check import check_report
@@ -155,7 +155,9 @@ def test_placement_groups_are_not_clean_without_a_manager(state: str) -> None:
 def test_ceph_fault_blocks_a_reboot_unless_rebooting_the_first_node_can_repair_it(
     state: str, nodes: list[str], obstacle: str
 ) -> None:
-    findings = list(ceph_steps.recovery_findings(world_from_recording(state).facts(*ceph_steps.READS), nodes))
+    findings = list(
+        ceph_steps.recovery_findings(world_from_recording(state).facts(*ceph_steps.RECOVERY_READS, CEPH_STOP), nodes)
+    )
 
     assert [obstacle in finding.evidence[0] for finding in findings] == ([True] if obstacle else [])
 
@@ -163,7 +165,7 @@ def test_ceph_fault_blocks_a_reboot_unless_rebooting_the_first_node_can_repair_i
 def test_ceph_norecover_flag_blocks_a_node_reboot() -> None:
     world = edit_recording(world_from_recording("healthy"), "ceph-osds", '"flags":"', '"flags":"norecover,')
 
-    (finding,) = ceph_steps.recovery_findings(world.facts(*ceph_steps.READS), ["pve01"])
+    (finding,) = ceph_steps.recovery_findings(world.facts(*ceph_steps.RECOVERY_READS, CEPH_STOP), ["pve01"])
 
     assert finding.evidence == ("the Ceph norecover flag is set",)
 

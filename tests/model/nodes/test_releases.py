@@ -10,6 +10,7 @@ from pvefleet.features.migration.migrate_and_failback import Migrate
 from pvefleet.model.nodes.releases import release_findings
 from tests.support.drain_stage import make_empty_world, with_storages
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 
 @pytest.mark.parametrize(
@@ -36,7 +37,7 @@ def test_live_migration_passes_the_conntrack_state_only_if_both_nodes_support_it
     world["pve02"].version, world["pve01"].version = source, target
     procedure = Migrate("pve01", "100")
 
-    (step, *_) = planning.plan(procedure, world.facts(*procedure.reads), ()).report.steps
+    (step, *_) = planning.plan(procedure, facts_for(procedure, world), ()).report.steps
 
     assert ("--with-conntrack-state 1" in step.commands[0]) == is_passed
 
@@ -48,6 +49,6 @@ def test_a_refused_migration_to_an_older_node_advises_its_update() -> None:
     procedure = Migrate("pve01", "100")
 
     with pytest.raises(Refused) as refused:
-        procedure.premise(world.facts(*procedure.reads))
+        procedure.premise(facts_for(procedure, world))
 
     assert refused.value.hint == "Upgrade Proxmox VE on pve01 for CT 100: fab node.update pve01 --plan"

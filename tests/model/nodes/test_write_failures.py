@@ -13,7 +13,6 @@ from pvefleet.core.finding import Severity
 from pvefleet.engine import planning
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.pve.database_error import DATABASE_ERROR
-from pvefleet.facts.section import Section
 from pvefleet.features.ha.status_command import ha_status
 from pvefleet.features.snapshots.create import CreateSnapshots
 from pvefleet.features.status.command import cluster_status
@@ -22,6 +21,7 @@ from tests.support.in_memory.state.default_usage import root_disk
 from tests.support.in_memory.world import World
 from tests.support.local_sources import run_sources
 from tests.support.outages import OutageWorld
+from tests.support.plans import facts_for
 from tests.support.real_kernel import default_installation, fail_database, journal_of, output_of
 
 ERROR = "commit transaction failed: database or disk is full"
@@ -83,7 +83,7 @@ def test_a_standalone_node_reports_an_unresponsive_lrm_with_an_armed_watchdog() 
 def test_a_plan_is_refused_on_a_node_whose_pmxcfs_rejects_writes() -> None:
     world, procedure = default_installation(), CreateSnapshots("101", "two")
     fail_database(world)
-    facts = world.facts(*(section for section in planning.plan_reads(procedure) if isinstance(section, Section)))
+    facts = facts_for(procedure, world)
 
     report = planning.plan(procedure, facts, ()).report
 

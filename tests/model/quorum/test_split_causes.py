@@ -14,7 +14,6 @@ from pvefleet.core.errors import ExitCode, UnreachableReason
 from pvefleet.engine import planning
 from pvefleet.facts.isolation import follow_up_request
 from pvefleet.facts.quorum import split_probe
-from pvefleet.facts.section import OtherCluster
 from pvefleet.facts.sources import Answer, Answers
 from pvefleet.features.guest_power.procedures import StartGuests
 from pvefleet.features.runbooks.list_show_print_command import list_runbooks
@@ -28,6 +27,7 @@ from tests.support.fleets import fleet_of
 from tests.support.host_network import ENABLED, link, rename_nics, set_firewall
 from tests.support.in_memory.world import World
 from tests.support.pasting import refusals_for_command
+from tests.support.plans import facts_for
 from tests.support.scenarios.guests_on_pve02 import world_with_guests_on_pve02
 
 Fault = Callable[[World], object]
@@ -297,7 +297,7 @@ def test_refused_guest_start_advises_forced_quorum_only_if_the_missing_node_is_u
         world.kill("pve02")
     start = StartGuests("100")
 
-    plan = planning.plan(start, world.facts(*(start.reads - {OtherCluster()})), ()).report
+    plan = planning.plan(start, facts_for(start, world), ()).report
 
     assert [finding.commands for finding in plan.findings if finding.code == "GST-E-0041"] == [(command,)]
     assert plan.next_command == command

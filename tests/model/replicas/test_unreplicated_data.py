@@ -12,6 +12,7 @@ from pvefleet.features.status.command import cluster_status
 from tests.support.failover_world import failover_facts
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.runbooks import with_a_recovered_guest
 
 
@@ -61,7 +62,7 @@ def with_a_rebooted_node(**options) -> World:
 def test_refresh_node_is_refused_until_the_job_to_the_fenced_node_is_disabled() -> None:
     change = RefreshNode("pve02")
     for is_disabled in (False, True):
-        facts = with_a_rebooted_node(job_disabled=is_disabled, failback=0).facts(*change.reads)
+        facts = facts_for(change, with_a_rebooted_node(job_disabled=is_disabled, failback=0))
         fixes = [finding.commands for finding in change.findings(facts) if finding.code == "FOV-W-0020"]
 
         assert fixes == ([] if is_disabled else [("fab replication.disable 300-0",)])
@@ -71,7 +72,7 @@ def test_refresh_node_is_refused_if_the_job_state_is_unknown() -> None:
     change, world = RefreshNode("pve02"), with_a_rebooted_node()
     world.override("replication-state", (124, "", ""))
 
-    findings = {(finding.code, finding.subject): finding for finding in change.findings(world.facts(*change.reads))}
+    findings = {(finding.code, finding.subject): finding for finding in change.findings(facts_for(change, world))}
 
     assert findings["FOV-W-0020", "300"].commands == ("fab replication.status",)
 

@@ -11,6 +11,7 @@ from tests.support.conf_stage import make_conf_stage
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 OUTDATED_NODE = "pve03"
@@ -27,7 +28,7 @@ def stage_with_outdated_node(directory: Path, **options: tuple[str, ...]) -> Sta
 
 def plan_refresh(process: Process) -> planning.Planned:
     procedure = RefreshNode(OUTDATED_NODE)
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
 
 def run_refresh(process: Process) -> RunReport:

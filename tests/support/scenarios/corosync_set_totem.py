@@ -9,13 +9,14 @@ from pvefleet.features.corosync.set_totem import SetTotem
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 SET_TOKEN = SetTotem(("token=5000",))
 
 
 def plan_set_totem(process: Process, procedure: SetTotem = SET_TOKEN) -> planning.Planned:
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
 
 def run_set_totem(process: Process, run: str = RUN, procedure: SetTotem = SET_TOKEN) -> RunReport:

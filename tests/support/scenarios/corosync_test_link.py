@@ -9,6 +9,7 @@ from pvefleet.engine.reports.runs import RunReport
 from pvefleet.features.corosync.test_link import TestLink as LinkTest
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 NODE, LINK = "pve02", 1
@@ -16,7 +17,7 @@ NODE, LINK = "pve02", 1
 
 def plan_link_test(process: Process) -> planning.Planned:
     procedure = LinkTest(LINK, NODE)
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
 
 def run_link_test(process: Process) -> RunReport:

@@ -11,6 +11,7 @@ from tests.support.in_memory.call import Call, Hook, Interrupted, Work
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World, make_storage_world
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 NAME = "before"
@@ -41,4 +42,4 @@ def plan_snapshot_creation(
     process: Process, guests: str = "@all", name: str = NAME, accepts: tuple[Accept, ...] = (), **options: Any
 ) -> planning.Planned:
     procedure = CreateSnapshots(guests, name, **options)
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
+    return planning.plan(procedure, facts_for(procedure, process.run_context(), accepts), accepts)

@@ -8,15 +8,16 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.reports.runs import PlanReport, RunReport
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 
 
 def plan(stage: Stage, procedure: Any, *accepts: Accept) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), accepts).report
+    return planning.plan(procedure, facts_for(procedure, stage.process("plan").run_context(), accepts), accepts).report
 
 
 def run(stage: Stage, procedure: Any, number: int = 1) -> RunReport:
     process = stage.process(f"run{number}")
-    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    planned = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     assert planned.report.refusals == (), planned.report
     return runs.start(planned, process.run_context(), f"20261121-032104-000{number}")
 

@@ -13,6 +13,7 @@ from pvefleet.engine.steps import ActionStep, Step
 from tests.support.gates import check_name
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 GateFault = Callable[[Any], object]
@@ -54,7 +55,7 @@ def without_gate(procedure: Any, step: str, gate: str) -> Any:
 
 
 def plan_procedure(process: Process, procedure: Any) -> planning.Planned:
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
 
 def step_starts_without_gate(stage: Stage, position: StepPosition, gate: str, fault: GateFault) -> bool:

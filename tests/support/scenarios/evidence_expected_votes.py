@@ -13,6 +13,7 @@ from pvefleet.features.corosync.expected_votes.procedure import SetExpectedVotes
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 
@@ -34,7 +35,7 @@ def stage_with_one_survivor(directory: Path) -> Stage:
 
 def plan_expected_votes(process: Process, votes: int = 1) -> planning.Planned:
     procedure = SetExpectedVotes(votes, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled")))
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
 
 def run_expected_votes(process: Process) -> RunReport:

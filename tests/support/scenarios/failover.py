@@ -15,6 +15,7 @@ from tests.support.failover_stage import stage_with_dead_node
 from tests.support.failover_world import make_failover_world
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 FAILOVER = Failover(FailoverOptions("pve02"), (("pve02", "its cord is pulled"),))
@@ -34,7 +35,7 @@ def make_failover_stage(directory: Path) -> Stage:
 
 
 def plan_failover(process: Process, procedure: Failover = FAILOVER, *accepts: Accept) -> planning.Planned:
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
+    return planning.plan(procedure, facts_for(procedure, process.run_context(), accepts), accepts)
 
 
 def run_failover(process: Process, procedure: Failover = FAILOVER, *accepts: Accept) -> RunReport:

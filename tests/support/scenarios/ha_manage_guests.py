@@ -11,6 +11,7 @@ from pvefleet.engine.reports.runs import RunReport
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 CONF = "name: web\nmemory: 512\n"
@@ -27,7 +28,7 @@ def make_ha_guests_stage(directory: Path) -> Stage:
 
 
 def plan_ha_change(process: Process, procedure: Any, *accepts: Accept) -> planning.Planned:
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
+    return planning.plan(procedure, facts_for(procedure, process.run_context(), accepts), accepts)
 
 
 def run(stage: Stage, procedure: Any) -> RunReport:

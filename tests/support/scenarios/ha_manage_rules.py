@@ -12,6 +12,7 @@ from pvefleet.features.ha.manage_rules import AddRule
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 CONF = "memory: 512\n"
@@ -38,7 +39,7 @@ def ha_world_of(stage: Stage) -> World:
 
 
 def plan_rule_change(process: Process, procedure: Any) -> planning.Planned:
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
 
 def run(stage: Stage, procedure: Any, name: str = RUN) -> RunReport:

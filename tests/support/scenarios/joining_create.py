@@ -12,6 +12,7 @@ from pvefleet.features.membership.preflight_records import Candidate
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 CREATE = CreateCluster(Candidate("pve01", ((0, "10.77.0.1"), (1, "10.78.0.1"))))
@@ -28,7 +29,7 @@ def stage_with_standalone_nodes(directory: Path, *, members: int = 0) -> Stage:
 
 
 def plan_cluster_creation(process: Process, *accepts: Accept, procedure: CreateCluster = CREATE) -> planning.Planned:
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
+    return planning.plan(procedure, facts_for(procedure, process.run_context(), accepts), accepts)
 
 
 def run_cluster_creation(process: Process) -> RunReport:

@@ -17,6 +17,7 @@ from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 
@@ -53,7 +54,7 @@ REMOVE_TWO_DEAD_NODES = RemoveNode(("pve02", "pve03"), dead=True, off=(("pve02",
 
 
 def plan_removal(process: Process, procedure: RemoveNode = REMOVE_RUNNING_NODE) -> planning.Planned:
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
 
 def run_removal(process: Process, procedure: RemoveNode = REMOVE_RUNNING_NODE) -> RunReport:

@@ -12,6 +12,7 @@ from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 NODE = "pve03"
@@ -35,7 +36,7 @@ def make_reset_stage(directory: Path, count: int = 3, *, listed: bool = False, d
 
 
 def plan_reset(process: Process, procedure: ResetNode = RESET) -> planning.Planned:
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    return planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
 
 def run_reset(process: Process) -> RunReport:

@@ -10,6 +10,7 @@ from pvefleet.features.snapshots.rollback import RollbackGuest
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.world import World, make_storage_world
+from tests.support.plans import facts_for
 
 RUN = "20261121-032104-0001"
 TPM, OLD_MACHINE = "tpmstate0: san:vm-100-disk-1.qcow2,size=4M\n", "machine: pc-q35-9.2+pve1\n"
@@ -54,4 +55,4 @@ def make_rollback(name: str = "three", **options: Any) -> RollbackGuest:
 
 
 def plan_rollback(process: Process, procedure: RollbackGuest, *accepts: Accept) -> planning.Planned:
-    return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
+    return planning.plan(procedure, facts_for(procedure, process.run_context(), accepts), accepts)

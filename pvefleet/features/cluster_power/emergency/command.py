@@ -81,7 +81,7 @@ class EmergencyRequest(RepeatedChange):
     end: float
 
     def run(self, fleet: Fleet, options: ChangeOptions) -> PlanReport | RunReport:
-        contacts = Contacts(fleet, self.procedure.reads)
+        contacts = Contacts(fleet, self.procedure.extra_reads)
         cluster = contacts.facts(is_urgent=bool(options.confirm) and not options.plan)
         if not cluster.responding_nodes:
             raise next(node.error for node in cluster.nodes if node.error)

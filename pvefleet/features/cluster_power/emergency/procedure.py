@@ -101,7 +101,8 @@ class EmergencyShutdown(Procedure[Premise]):
     """
 
     name = PROCEDURE
-    reads = PROVIDER_READS | {GUEST_MARKS, HA, RUNS, CEPH, BLACK_BOX}
+    # There is no time for a second poll.
+    extra_reads = PROVIDER_READS | {GUEST_MARKS, HA, RUNS, CEPH, BLACK_BOX}
     traits = Traits(members_only=True, next_task="cluster.start")
 
     nodes: tuple[str, ...] = ()

@@ -22,11 +22,7 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Revert
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.quorum.corosync import SETTINGS
-from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.features.guests import rescue
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.model import cluster_health
@@ -83,7 +79,6 @@ class SetExpectedVotes(Procedure[Premise]):
 
     name = "cluster.expected"
     traits = Traits(is_rescue=True, members_only=True, next_task="cluster.status")
-    reads = frozenset({HA, EVIDENCE, GUESTS, MACHINE_STATES})
 
     votes: int
     off: tuple[tuple[str, str], ...] = ()
@@ -219,7 +214,6 @@ class RestoreExpectedVotes(Procedure[RestorePremise]):
     """Make corosync recalculate expected votes from the nodelist."""
 
     name = "cluster.expected-restore"
-    reads = frozenset({SETTINGS})
     traits = Traits(members_only=True, next_task="cluster.status", edits_cluster_files=False)
 
     @property

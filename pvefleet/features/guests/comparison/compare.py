@@ -131,9 +131,7 @@ def _second_instances(cluster: Cluster) -> Iterator[Discrepancy]:
     for vmid, node in sorted(running.union(inventory.running_unowned)):
         if vmid not in guests or guests[vmid].node != node:
             yield Discrepancy(vmid, Difference.SECOND_INSTANCE, f"guest {vmid} is running on {node}", node)
-    with if_polled():
-        pairs = standby.second_instances(cluster)
-    for pair in pairs:
+    for pair in standby.second_instances(cluster) if cluster.standbys else ():
         kind = Difference.SECOND_INSTANCE if pair.copy.is_active else Difference.NEWER_DISK
         yield Discrepancy(pair.original.vmid, kind, pair.description, cluster=pair.standby.cluster)
 

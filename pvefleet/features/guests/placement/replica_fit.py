@@ -21,10 +21,6 @@ from pvefleet.core.findings.jobs import (
 )
 from pvefleet.core.findings.storage import SHARING_UNKNOWN
 from pvefleet.core.versions import version_numbers
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.replica_files import REPLICA_FILES
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.guests.placement.replica_space import capacity_findings
 from pvefleet.features.guests.replicas import last_copy
 from pvefleet.features.guests.replicas.coverage import config_command, volume_findings
@@ -48,8 +44,6 @@ from pvefleet.model.replicas.unconfigured import unconfigured_disk_finding
 from pvefleet.model.replicas.volumes import replicated_volumes
 from pvefleet.model.verdict import MET, Verdict, blocked, unmet
 
-REPLICA_READS = frozenset({REPLICATION, GUEST_CONFIGS, ZFS, REPLICA_FILES})
-"""The sections needed to determine whether a run or a removal would destroy data on the target."""
 _PACKAGE = "libpve-storage-perl"
 
 

@@ -14,7 +14,7 @@ from pvefleet.core.findings.node import TRANSFERS_WOULD_FAIL
 from pvefleet.facts.demand import ask
 from pvefleet.facts.host.health import HOST_KEY
 from pvefleet.facts.observation import Problem, ProblemKind, Seen, polled
-from pvefleet.facts.pve.node_logins import MIGRATION, NODE_LOGINS, REPLICATION, TRANSFER_NETWORKS, NodeLogin
+from pvefleet.facts.pve.node_logins import MIGRATION, REPLICATION, NodeLogin
 from pvefleet.features.guests.placement.fit import Obstacle
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
@@ -22,7 +22,6 @@ from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.ssh_trust import host_key_findings
 from pvefleet.model.unread_sources import doubt_notes
 
-READS = frozenset({HOST_KEY, NODE_LOGINS, TRANSFER_NETWORKS})
 _KEY = "/root/.ssh/id_rsa"
 
 

@@ -8,14 +8,10 @@ from dataclasses import dataclass, replace
 from pvefleet.engine.commands import UNLIMITED, Command, Queued
 from pvefleet.engine.lanes import Lane, Use
 from pvefleet.engine.steps import Step
-from pvefleet.facts.guests.marks import GUEST_MARKS
-from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.guests.storages import shared_storages
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import PROGRAMS, TYPE_LABELS, Guest, resource_id
 
-READS = frozenset({GUEST_MARKS, TASKS})
-"""The sections that the checks of such steps read. They are polled often, so the set is small."""
 TASK_SECONDS = 4 * 3600.0
 """The timeout of one task. It can be long, because a failure is noticed at once and no other task waits."""
 BEGIN_SECONDS = 20.0

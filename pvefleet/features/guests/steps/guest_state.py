@@ -15,9 +15,6 @@ from pvefleet.core.formatting import count, listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.steps import OnResume, VerificationStep
 from pvefleet.engine.transfer_watch import ALL_MIGRATIONS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.tasks import GUEST_TASKS
-from pvefleet.facts.pve.ha import HA
 from pvefleet.features.guests.steps.diagnosis import promise_diagnosis
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.features.guests.steps.state_deviations import Deviation, GuestPromise, Outlook, deviations
@@ -25,7 +22,6 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.verdict import MET, Blocker, Check, Verdict, blocked, unmet
 
-READS = frozenset({GUESTS, GUEST_TASKS, HA})
 TIMEOUT = 180.0
 """Seconds to wait while nothing visibly happens to a guest. The CRM and the LRM each act once in 10 s."""
 _TRANSITION_TIMEOUT = 4 * 3600.0

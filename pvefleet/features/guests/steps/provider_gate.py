@@ -5,13 +5,11 @@ The plan makes the same checks. By the time of the step, a guest may have been s
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from functools import partial
 
 from pvefleet.engine.steps import ActionStep
 from pvefleet.engine.targets import Access
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.section import Reads
 from pvefleet.features.guests import providers
 from pvefleet.features.guests.provider_findings import (
     planned_quorum_findings,
@@ -23,7 +21,7 @@ from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 
-def with_provider_gate(step: ActionStep, observe: Callable[[Reads], Cluster], accepted: Collection[str]) -> ActionStep:
+def with_provider_gate(step: ActionStep, cluster: Cluster, accepted: Collection[str]) -> ActionStep:
     """Return *step* with the gate if it stops a provider. Other steps need no further facts."""
     vmids = {
         target.vmid
@@ -32,7 +30,6 @@ def with_provider_gate(step: ActionStep, observe: Callable[[Reads], Cluster], ac
     }
     if not (vmids or step.stops_node):
         return step
-    cluster = observe(providers.READS | {HA})
     found = providers.current_providers(cluster)
     # A guest must stay stoppable without /etc/pve, but a node waits until it is known what it provides.
     may_provide = bool(step.stops_node) and not cluster.storages.is_read

@@ -23,12 +23,6 @@ from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.steps import ActionStep, Revert
 from pvefleet.facts.database.tree_program import guest_owners, replacement_version
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.machine_states import MACHINE_STATES
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.quorum.memberships import EVIDENCE
-from pvefleet.facts.runs.detached import TASKS
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from pvefleet.features.recovery.database import sources, swap_program
 from pvefleet.features.recovery.database.backup_file_command import read_planned_database
@@ -103,7 +97,6 @@ class RepairDatabase(Procedure[RepairPremise]):
     """
 
     name = "node.repair-db"
-    reads = frozenset({DATABASE_CHECK, TASKS, EVIDENCE, GUESTS, HA, REPLICATION, MACHINE_STATES})
     traits = Traits(next_task="cluster.status", edits_cluster_files=False)
 
     node: str

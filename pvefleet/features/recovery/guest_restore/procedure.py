@@ -20,26 +20,11 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Traits
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.facts.agent.black_box import BLACK_BOX
-from pvefleet.facts.backup.jobs import BACKUP_JOBS
-from pvefleet.facts.backup.takeovers import TAKEOVERS
-from pvefleet.facts.guests.last_samples import LAST_SAMPLES
-from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
-from pvefleet.facts.guests.room import ROOM
-from pvefleet.facts.guests.tasks import GUEST_TASKS
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.quorum.memberships import EVIDENCE
-from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import OtherCluster, Reads
-from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
+from pvefleet.facts.section import STANDBYS, OtherCluster, Reads
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
-from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.failover.starts import all_labels
-from pvefleet.features.guests.backup import standby
 from pvefleet.features.guests.comparison import compare
 from pvefleet.features.guests.comparison.findings import data_finding
-from pvefleet.features.guests.sources.bandwidth import BANDWIDTH_LIMITS
-from pvefleet.features.guests.sources.full_ceph_pools import FULL_CEPH_POOLS
 from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.copy_estimate import estimate_restore
 from pvefleet.features.guests.steps.downtime import LONG_SECONDS
@@ -50,19 +35,12 @@ from pvefleet.features.recovery.guest_restore.decide import Decision, decide_res
 from pvefleet.features.recovery.guest_restore.options import NAME, RestoreOptions, Start
 from pvefleet.features.recovery.guest_restore.premise import Premise, RestoredGuest
 from pvefleet.features.recovery.guest_restore.vmid_rules import unknown_rules_notes
-from pvefleet.features.recovery.sources.node_restore import HELD_VOLUMES
-from pvefleet.features.recovery.sources.vmid_rules import VMID_RULES
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.redundancy import last_copy_lines
-from pvefleet.model.guests import owed
 from pvefleet.model.membership import unresponsive_members
 from pvefleet.model.unread_sources import plan_timeout_findings
 
 CONFIRMATION = "reset to backup"
-_READS = owed.READS.union(
-    {HA, EVIDENCE, REPLICATION, REPLICATION_CONFIG, ZFS, ROOM, SEPARATE_STORAGES, TASKS, BACKUP_JOBS},
-    {VMID_RULES, TAKEOVERS, BANDWIDTH_LIMITS, MAPPED_DEVICES, FULL_CEPH_POOLS, GUEST_TASKS},
-)
 _SOURCES = ("zfs.datasets", "zfs.snapshots")
 
 
@@ -100,12 +78,11 @@ class RestoreGuests(Procedure[Premise]):
     stranded: tuple[tuple[int, str], ...] = ()
 
     @property
-    def reads(self) -> Reads:  # type: ignore[override]
-        source, starts = self.options.source, self.options.start is not Start.NONE
-        held: Reads = frozenset({HELD_VOLUMES} if self.options.held else ())
-        compared = Reads() if self.options.as_id else compare.VOLUME_READS | (Reads() if source else standby.READS)
-        last_states: Reads = frozenset({BLACK_BOX, HA, LAST_SAMPLES} if self.stranded else ())
-        return _READS | held | compared | last_states | ({OtherCluster(source.source)} if source and starts else set())
+    def extra_reads(self) -> Reads:  # type: ignore[override]
+        if not (source := self.options.source):
+            return frozenset({SEPARATE_STORAGES} if self.options.as_id else {SEPARATE_STORAGES, STANDBYS})
+        starts = self.options.start is not Start.NONE
+        return frozenset({SEPARATE_STORAGES, OtherCluster(source.source)} if starts else {SEPARATE_STORAGES})
 
     @property
     def summary(self) -> str:

@@ -17,21 +17,12 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import NothingToDo, Procedure, Traits
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.steps import blocked_step
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.held import HELD_GUESTS
-from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.guests.room import ROOM
-from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
-from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.features.guests.sources.full_ceph_pools import FULL_CEPH_POOLS
-from pvefleet.features.guests.sources.trials import ACTIVE_RESTORE_TEST, RESTORE_TESTS, TrialOutcome, TrialResult
+from pvefleet.features.guests.sources.trials import RESTORE_TESTS, TrialOutcome, TrialResult
 from pvefleet.features.recovery.guest_restore import trial_steps
 from pvefleet.features.recovery.guest_restore.trial_config import TrialPlan
 from pvefleet.features.recovery.guest_restore.trial_decide import TrialDecision, TrialRequest, decide_tests
 from pvefleet.features.recovery.guest_restore.vmid_rules import unknown_rules_notes
-from pvefleet.features.recovery.sources.vmid_rules import VMID_RULES
 from pvefleet.model.cluster import Cluster
 
 
@@ -48,9 +39,7 @@ class RunRestoreTests(Procedure[Premise]):
     """Test the backups of guests, one after another. A failed test stops no other test."""
 
     name = "guest.restore --test"
-    reads = frozenset({ACTIVE_RESTORE_TEST, RESTORE_TESTS, TASKS, HELD_GUESTS}).union(
-        {GUESTS, GUEST_CONFIGS, REPLICATION, ZFS, ROOM, SEPARATE_STORAGES, VMID_RULES, FULL_CEPH_POOLS}
-    )
+    extra_reads = frozenset({SEPARATE_STORAGES})
     traits = Traits(
         depends_on=("zfs.datasets", "room.machinery", "room.storages"),
         stops_all=False,

@@ -19,7 +19,7 @@ from pvefleet.core.evidence_level import Level
 from pvefleet.core.finding import Severity
 from pvefleet.core.node import Node
 from pvefleet.core.remote_files import SINGLE_READ, run_script
-from pvefleet.engine.planning import decide_with_retry
+from pvefleet.engine.planning import decide_with_retry, plan_reads
 from pvefleet.features.access.trust.command import additional_keys
 from pvefleet.features.failover.command import listed_node
 from pvefleet.features.guests.comparison import compare
@@ -120,7 +120,7 @@ class _Restore(RepeatedChange):
     procedure: RestoreNode
 
     def run(self, fleet: Fleet, options: ChangeOptions) -> Any:
-        poll = partial(read_without_evidence, fleet, self.procedure.reads)
+        poll = partial(read_without_evidence, fleet, plan_reads(self.procedure))
         situation = decide_with_retry(self.procedure.situation, poll(), poll, fleet.environment)
         if situation.mode is Mode.FINISH:
             return run_change(fleet, self.procedure, options)

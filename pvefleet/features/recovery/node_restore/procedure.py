@@ -20,17 +20,10 @@ from pvefleet.engine.procedure import Confirmation, NothingToDo, Procedure, Safe
 from pvefleet.engine.reports.runs import Details
 from pvefleet.engine.special_hosts import ReinstalledHost, SpecialHosts
 from pvefleet.engine.state_machine import Phase
+from pvefleet.facts.backup.backups import BACKUP_LIST
 from pvefleet.facts.guests.held import HELD_GUESTS
-from pvefleet.facts.guests.owed_starts import OWED_STARTS
-from pvefleet.facts.guests.replica_files import REPLICA_FILES
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
-from pvefleet.facts.host.network import NETWORK
-from pvefleet.facts.pve.ha import HA
-from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.section import Reads
-from pvefleet.facts.storage.zfs import ZFS
-from pvefleet.features.guests.backup import standby
-from pvefleet.features.guests.comparison import compare
+from pvefleet.facts.section import STANDBYS, Reads
 from pvefleet.features.guests.comparison.staleness import HOLDER, awaits_verification, is_from_rebuild
 from pvefleet.features.guests.start_checks import missing_options_finding
 from pvefleet.features.guests.steps.gates import format_vmids
@@ -47,10 +40,9 @@ from pvefleet.features.recovery.node_restore.planning import (
 from pvefleet.features.recovery.node_restore.premise import RestorePremise, payload
 from pvefleet.features.recovery.node_restore.situation import Inputs, Mode, Situation, state_of
 from pvefleet.features.recovery.node_restore.steps import STAGE_STEP, RestoreSteps, guest_lane, record_steps
-from pvefleet.features.recovery.sources.node_restore import DIRECTORY, HELD_VOLUMES, RESTORE_STATE
+from pvefleet.features.recovery.sources.node_restore import DIRECTORY, RESTORE_STATE
 from pvefleet.model.cluster import Cluster
 
-_READS = compare.VOLUME_READS | standby.READS | {HELD_VOLUMES, ZFS, REPLICA_FILES, RESTORE_STATE, NETWORK, TASKS, HA}
 _DOUBT_CODES = (DATA_NOT_COMPARED, STANDBY_NOT_CHECKED)
 _RESULT_READS: Reads = frozenset({RESTORE_STATE, HELD_GUESTS, REPLICATION_CONFIG})
 
@@ -97,8 +89,8 @@ class RestoreNode(Procedure[RestorePremise]):
     inputs: Inputs = field(default_factory=Inputs, metadata=NOT_STORED, repr=False, compare=False)
 
     @property
-    def reads(self) -> Reads:  # type: ignore[override]
-        return _READS if self.backup else _READS | compare.READS | {OWED_STARTS}
+    def extra_reads(self) -> Reads:  # type: ignore[override]
+        return frozenset({STANDBYS} if self.backup else {STANDBYS, BACKUP_LIST})
 
     @property
     def summary(self) -> str:

@@ -27,6 +27,7 @@ from tests.core.findings.cases.common import (
 from tests.support.drain_stage import make_ceph_world, make_drain_world
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.providers import replicate_nas_with_drbd, serve_nas_from_pve02
 
 
@@ -38,17 +39,17 @@ def with_pending_kernel(world: World) -> World:
 def node_shutdown_findings(world: World) -> Sequence[Finding]:
     """Return the findings of a shutdown that is started on the workstation "office"."""
     shutdown = Shutdown("pve02", here="office")
-    return tuple(shutdown.findings(world.facts(*shutdown.reads)))
+    return tuple(shutdown.findings(facts_for(shutdown, world)))
 
 
 def rolling_reboot_findings(world: World) -> Sequence[Finding]:
     reboot = Reboot(("pve01", "pve02"))
-    return tuple(reboot.findings(world.facts(*reboot.reads)))
+    return tuple(reboot.findings(facts_for(reboot, world)))
 
 
 def update_findings(world: World) -> Sequence[Finding]:
     update = Reboot(("pve02",), update=True)
-    return tuple(update.findings(world.facts(*update.reads)))
+    return tuple(update.findings(facts_for(update, world)))
 
 
 def next_boot_findings(world: World) -> Sequence[Finding]:
@@ -56,15 +57,15 @@ def next_boot_findings(world: World) -> Sequence[Finding]:
 
 
 def cluster_shutdown_findings(world: World) -> Sequence[Finding]:
-    return tuple(ShutdownCluster().findings(world.facts(*ShutdownCluster.reads)))
+    return tuple(ShutdownCluster().findings(facts_for(ShutdownCluster(), world)))
 
 
 def emergency_shutdown_findings(world: World) -> Sequence[Finding]:
-    return tuple(EmergencyShutdown().findings(world.facts(*EmergencyShutdown.reads)))
+    return tuple(EmergencyShutdown().findings(facts_for(EmergencyShutdown(), world)))
 
 
 def auto_start_findings(world: World) -> Sequence[Finding]:
-    return tuple(ShutdownCluster(auto_start=True).findings(world.facts(*ShutdownCluster.reads)))
+    return tuple(ShutdownCluster(auto_start=True).findings(facts_for(ShutdownCluster(auto_start=True), world)))
 
 
 def last_shutdown_findings(world: World) -> Sequence[Finding]:
@@ -83,7 +84,7 @@ def with_agent() -> World:
 
 def migration_findings(world: World) -> Sequence[Finding]:
     move = MigrateGuest("103", "pve01")
-    return tuple(move.findings(world.facts(*move.reads)))
+    return tuple(move.findings(facts_for(move, world)))
 
 
 def two_nodes_with_guests() -> World:

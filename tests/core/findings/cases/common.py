@@ -17,6 +17,7 @@ from pvefleet.features.maintenance.reboot_nodes import Reboot
 from pvefleet.features.status.check import check_report
 from tests.core.findings.cases.case import Fault
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 
 def check_findings(world: World) -> Sequence[Finding]:
@@ -34,7 +35,7 @@ def ha_findings(world: World) -> Sequence[Finding]:
 def reboot_findings(world: World) -> Sequence[Finding]:
     """Return the findings of a reboot that is started on the workstation "office"."""
     reboot = Reboot(("pve02",), here="office")
-    return tuple(reboot.findings(world.facts(*reboot.reads)))
+    return tuple(reboot.findings(facts_for(reboot, world)))
 
 
 def three_nodes() -> World:

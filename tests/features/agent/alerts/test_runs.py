@@ -23,6 +23,7 @@ from tests.support.in_memory.node import NOW
 from tests.support.in_memory.programs import units
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 RUN = "20261121T032104Z-reboot"
 STOPPED = ("firing", "RUN-W-0001", RUN)
@@ -166,7 +167,7 @@ def configure_alerts(stage: Stage) -> None:
 
 def start(stage: Stage, procedure: Any, on_kill_point: Callable[[int], None] | None = None) -> RunState:
     site = stage.process("one", on_kill_point=on_kill_point).run_context()
-    return runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, RUN).state
+    return runs.start(planning.plan(procedure, facts_for(procedure, site), ()), site, RUN).state
 
 
 @pytest.mark.slow

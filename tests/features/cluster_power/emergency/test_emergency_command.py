@@ -35,6 +35,7 @@ from tests.support.drain_stage import make_drain_world
 from tests.support.emergency_nodes import AUTHKEY_DIGEST, FakeGuest, Site
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World, WorldConnection
+from tests.support.plans import facts_for
 from tests.support.site_stage import make_site_stage as staged_site
 from tests.support.staged_fleet import fleet_for_stage
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
@@ -235,7 +236,7 @@ def test_emergency_shutdown_reports_a_node_that_refuses_the_job_and_powers_off_t
 def test_second_emergency_command_reports_the_shutdown_that_is_in_progress(cluster: Cluster) -> None:
     fleet = cluster.fleet
     first = emergency_request(fleet, emergency=True, deadline="600", auto_start=False).procedure
-    premise = first.premise(cluster.world.facts(*first.reads))
+    premise = first.premise(facts_for(first, cluster.world))
     stored = {"options": json.dumps(encode(first)), "premise": json.dumps(encode(premise))}
     header = Header(
         format=FORMAT,

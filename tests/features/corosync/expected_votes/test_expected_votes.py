@@ -24,6 +24,7 @@ from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
+from tests.support.plans import facts_for
 from tests.support.scenarios.evidence_expected_votes import (
     RUN,
     make_proof,
@@ -187,7 +188,7 @@ def test_restoring_expected_votes_resumes_from_any_kill_point_without_repeating_
 
     def restore_votes(process: Process) -> RunReport:
         procedure = RestoreExpectedVotes()
-        plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+        plan = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
         return runs.start(plan, process.run_context(), RUN)
 
     points = KillPoints(make_healthy_stage(tmp_path / "calm"))
@@ -237,7 +238,7 @@ def test_expected_votes_are_lowered_despite_a_fault_only_if_its_gate_is_removed(
         procedure = SetExpectedVotesWithoutGate(
             1, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled")), dropped=dropped
         )
-        plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+        plan = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
 
         def inject_fault_after_start(_moment: int, stage: Stage = stage) -> None:
             if list(stage.root.glob("nodes/pve01/pvefleet/runs/*/journal")):
@@ -254,12 +255,12 @@ def test_restoring_expected_votes_is_refused_until_all_nodes_are_online(stage: S
     process = stage.process("one")
     procedure = RestoreExpectedVotes()
 
-    early = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    early = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     assert "still offline: pve02, pve03" in early.report.refusals[0]
 
     for name in ("pve02", "pve03"):
         stage.world[name].unreachable, stage.world[name].corosync = None, "running"
-    late = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    late = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     assert late.report.refusals == ()
     report = runs.start(late, process.run_context(), "20261121-040000-0002")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pvefleet.engine.planning import plan_reads
 from pvefleet.features.corosync.expected_votes.procedure import SetExpectedVotes
 from pvefleet.features.guests.steps.released_starts import ReleasedStarts
 from tests.support.in_memory.state.machine_states import machine_states_answer
@@ -11,7 +12,7 @@ from tests.support.in_memory.world import World
 def describe_starts_on_survivor(world: World) -> list[str]:
     world.kill("pve02")
     world.kill("pve03")
-    return list(ReleasedStarts(("pve01",)).describe(world.facts(*SetExpectedVotes.reads)))
+    return list(ReleasedStarts(("pve01",)).describe(world.facts(*plan_reads(SetExpectedVotes))))
 
 
 def test_forced_quorum_plan_names_waiting_onboot_guests_and_guests_that_ha_starts_or_recovers() -> None:

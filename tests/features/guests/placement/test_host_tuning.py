@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from pvefleet.engine.first_polls import first_poll
 from pvefleet.features.guests.placement.host_tuning import host_tuning_findings
-from pvefleet.features.migration.destination import READS
 from tests.support.drain_stage import make_drain_world
 
 
@@ -22,6 +22,6 @@ def test_unchecked_hardware_setting_is_a_note_for_the_target_node(line: str, sho
     world = make_drain_world()
     world.vm(105, "pve02", f"{line}\n")
 
-    (note,) = host_tuning_findings(world.facts(*READS), {100: "pve01", 105: "pve03"})
+    (note,) = host_tuning_findings(world.facts(*first_poll("node.drain")), {100: "pve01", 105: "pve03"})
 
     assert (note.subject, note.evidence, note.acceptable) == ("pve03", (f"VM 105 has {shown}",), False)

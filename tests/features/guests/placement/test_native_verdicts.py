@@ -13,6 +13,7 @@ import pytest
 from parsers import storage_cfg
 from pvefleet.core.findings.replication import VOLUME_NOT_REPLICABLE
 from pvefleet.core.findings.snapshots import ROLLBACK_DELETES_SNAPSHOTS, ROLLBACK_IMPOSSIBLE
+from pvefleet.engine.planning import plan_reads
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.features.guests.backup.backups import disks_outside_backup
 from pvefleet.features.guests.placement.node_fit import can_migrate
@@ -74,7 +75,7 @@ def recorded_cases(release: int) -> tuple[ClusterFacts, list[tuple[Guest, dict[s
     for vmid, case in enumerate(cases, FIRST_VMID):
         # Each guest was judged alone, so the guests do not share the volumes of the foreign guest 900.
         add_guest(world, vmid, case | {"config": re.sub(r"\b900\b", f"9{vmid}", case["config"])})
-    facts = world.facts(*Migrate.reads | RollbackGuest.reads)
+    facts = world.facts(*plan_reads(Migrate) | plan_reads(RollbackGuest))
     return facts, list(zip(guest_inventory(facts).guests, cases, strict=True))
 
 

@@ -35,6 +35,7 @@ from pvefleet.features.runbooks.drill_report import DrillMethod
 from pvefleet.model.cluster import reconcile
 from tests.support.drain_stage import make_empty_world, with_storages
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 
 UNKNOWN_CODE = "FOV-W-0026"
 TIMED_OUT = (124, "", "")
@@ -127,7 +128,7 @@ def make_world(case: Case, *, under_ha: bool) -> World:
 
 
 def make_plan(procedure: Any, world: World) -> PlanReport:
-    return planning.plan(procedure, world.facts(*procedure.reads), ()).report
+    return planning.plan(procedure, facts_for(procedure, world), ()).report
 
 
 def answer_of_plan(procedure: Any, world: World) -> str:

@@ -16,7 +16,9 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
+from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.tasks import GUEST_TASKS
+from pvefleet.facts.pve.ha import HA
 from pvefleet.features.guests.steps import guest_state
 from pvefleet.features.guests.steps.guest_state import guests_as_promised, verification_step
 from pvefleet.features.guests.steps.state_deviations import GuestPromise
@@ -24,6 +26,7 @@ from pvefleet.model.verdict import Verdict
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
+from tests.support.plans import facts_for
 from tests.support.task_logs import add_task
 
 RUNNING = GuestPromise(100, "qemu", running=True)
@@ -33,7 +36,7 @@ TIMED_OUT = (124, "", "")
 
 
 def verify(world: World, *promises: GuestPromise) -> Verdict:
-    return guests_as_promised(world.facts(*guest_state.READS), promises=promises)
+    return guests_as_promised(world.facts(GUESTS, GUEST_TASKS, HA), promises=promises)
 
 
 def with_vm(status: str = "running") -> World:
@@ -212,7 +215,6 @@ class Verify(Procedure[GuestPromise]):
     """A procedure that consists of the verification alone."""
 
     name: ClassVar[str] = "test.verify"
-    reads: ClassVar[frozenset[Section]] = guest_state.READS
 
     @property
     def summary(self) -> str:
@@ -234,7 +236,7 @@ def run(directory: Path, world: World, *events: tuple[float, Callable[[], None]]
     for seconds, event in events:
         stage.call_later(seconds, event)
     site = stage.process("one").run_context()
-    return stage, runs.start(planning.plan(Verify(), site.observe(Verify.reads), ()), site, "20261121-032104-0001")
+    return stage, runs.start(planning.plan(Verify(), facts_for(Verify(), site), ()), site, "20261121-032104-0001")
 
 
 def set_service(world: World, **entry: object) -> None:

@@ -16,6 +16,7 @@ from tests.released.changes import CHANGES
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.stage import Stage
 from tests.support.pending_imports import add_import
+from tests.support.plans import facts_for
 from tests.support.scenarios import ha_manage_guests
 
 CASES = {
@@ -41,7 +42,7 @@ def add_imports_everywhere(stage: Stage) -> None:
 def plan(stage: Stage, command: str) -> planning.Planned:
     procedure = CASES[command].procedure
     accepts = [Accept("SNT-W-0016", "100", "not needed")] if command == "snapshot.rollback" else []
-    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), accepts)
+    return planning.plan(procedure, facts_for(procedure, stage.process("plan").run_context(), accepts), accepts)
 
 
 @pytest.mark.parametrize("command", [*GATED, "node.drain", "node.undrain", "node.reboot", "cluster.start"])

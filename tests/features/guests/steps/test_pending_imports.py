@@ -7,9 +7,9 @@ import pytest
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.guests import IMPORT_PENDING
 from pvefleet.facts.guests.listing import GUESTS
-from pvefleet.features.guests.placement.replica_fit import REPLICA_READS
 from pvefleet.features.guests.steps import pending_imports
 from pvefleet.features.status.command import cluster_status
+from pvefleet.model.copies.listing import COPY_READS
 from tests.support.alerting import Watcher
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
@@ -51,7 +51,7 @@ def test_only_a_process_that_writes_to_the_guest_volume_counts_as_a_pending_impo
 ) -> None:
     world["pve01"].processes[7] = (1, command)
 
-    facts = world.facts(GUESTS, *REPLICA_READS)
+    facts = world.facts(GUESTS, *COPY_READS)
 
     assert pending_imports.no_import_pending(facts, places=[("pve01", 100)]).met is not counts
 
@@ -94,7 +94,7 @@ def test_migration_is_blocked_only_by_an_import_without_a_sender(pid: int, age: 
     world.processes["pve01"] = [(4711, 47110)]
     add_import(world["pve02"], 100, age=age)
 
-    assert pending_imports.no_stale_import(world.facts(GUESTS, *REPLICA_READS), places=[("pve02", 100)]).met is passes
+    assert pending_imports.no_stale_import(world.facts(GUESTS, *COPY_READS), places=[("pve02", 100)]).met is passes
 
 
 def test_the_agent_alerts_about_a_pending_import_until_the_import_has_ended(world: World) -> None:

@@ -19,6 +19,7 @@ from pvefleet.features.maintenance.shutdown_node import Shutdown
 from tests.released.changes import CHANGES
 from tests.support.drain_stage import SHARED_DISK_CONF, make_empty_world
 from tests.support.in_memory.stage import Stage
+from tests.support.plans import facts_for
 from tests.support.providers import add_server_vm, serve_nas_from_pve02
 
 RUN = "20261121-032104-0001"
@@ -27,7 +28,7 @@ ORDERED_BY_PROVIDER = {"cluster.shutdown"}
 
 def start(stage: Stage, procedure: Any, *accepts: Accept) -> RunReport:
     context = stage.process("one").run_context()
-    planned = planning.plan(procedure, context.observe(planning.plan_reads(procedure)), accepts)
+    planned = planning.plan(procedure, facts_for(procedure, context, accepts), accepts)
     assert planned.report.refusals == ()
     return runs.start(planned, context, RUN)
 
@@ -93,7 +94,7 @@ def test_the_nfs_server_stays_up_while_a_client_runs_that_was_started_after_the_
 @pytest.mark.parametrize("name", sorted(CHANGES.keys() - ORDERED_BY_PROVIDER))
 def test_every_procedure_that_stops_a_guest_or_a_node_has_the_gate(name: str, tmp_path: Path) -> None:
     procedure = CHANGES[name].procedure
-    facts = CHANGES[name].stage(tmp_path).process("plan").run_context().observe(procedure.reads)
+    facts = facts_for(procedure, CHANGES[name].stage(tmp_path).process("plan").run_context())
     steps = actions_in(step for lane in planning.plan(procedure, facts, ()).lanes for step in lane.steps)
 
     accesses = {target.access for step in steps for target in step.targets}

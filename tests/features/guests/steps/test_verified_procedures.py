@@ -25,6 +25,7 @@ from tests.support.in_memory.node import NOW
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.plans import facts_for
 from tests.support.scenarios.drain_move_guest import make_ha_migration_stage as managed
 from tests.support.scenarios.ha_recover import stage_with_ha_error
 from tests.support.scenarios.snapshots_rollback_guest import world_with_three_snapshots as with_snapshots
@@ -35,11 +36,11 @@ NO_BRIDGE = "bridge 'vmbr9' does not exist"
 
 
 def plan(stage: Stage, procedure: Any) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ()).report
+    return planning.plan(procedure, facts_for(procedure, stage.process("plan").run_context()), ()).report
 
 
 def run(process: Process, procedure: Any, run_id: str = RUN) -> RunReport:
-    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    planned = planning.plan(procedure, facts_for(procedure, process.run_context()), ())
     assert planned.report.refusals == (), planned.report
     return runs.start(planned, process.run_context(), run_id)
 

@@ -36,6 +36,7 @@ from tests.support.fixes import fix_problem
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import release_stray_leases, resume_open_run
+from tests.support.plans import facts_for
 
 REPAIR = RepairDatabase(NODE, REPAIR_ID)
 BACKUP = "20261101-000000-aaaa"
@@ -55,7 +56,7 @@ def alone(directory: Path, fault: str = "duplicate-file") -> Stage:
 def plan(stage: Stage, source: SourceRequest | None = None, *accepted: str) -> planning.Planned:
     show_host(stage)
     procedure = replace(REPAIR, source=source or SourceRequest())
-    facts = stage.process("planner").run_context().observe(procedure.reads)
+    facts = facts_for(procedure, stage.process("planner").run_context())
     planned = planning.plan(procedure, facts, [Accept(code, "", "checked") for code in accepted])
     assert not any(map(fix_problem, planned.report.findings))
     return planned
@@ -71,7 +72,7 @@ def run(stage: Stage, planned: planning.Planned) -> RunReport:
 
 
 def start(process: Process) -> RunReport:
-    planned = planning.plan(REPAIR, process.run_context().observe(REPAIR.reads), ())
+    planned = planning.plan(REPAIR, facts_for(REPAIR, process.run_context()), ())
     assert planned.report.refusals == ()
     return runs.start(planned, process.run_context(), f"20261121-032104-{process.runs_directory.name}")
 
@@ -82,7 +83,7 @@ def test_repair_is_verified_by_the_database_even_if_pmxcfs_runs(tmp_path: Path, 
     show_host(stage)
     stage.world[NODE].pmxcfs = "running"
 
-    assert is_intact(stage.process("one").run_context().observe(REPAIR.reads), node=NODE).met is expected
+    assert is_intact(facts_for(REPAIR, stage.process("one").run_context()), node=NODE).met is expected
 
 
 def test_repair_db_has_nothing_to_do_for_an_intact_database(tmp_path: Path) -> None:

@@ -16,6 +16,7 @@ from pvefleet.features.recovery.sources.vmid_rules import VMID_RULES
 from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.world import World
 from tests.support.local_sources import run_sources
+from tests.support.plans import facts_for
 from tests.support.restore_plans import plan
 from tests.support.trial_stage import backed_up_world, make_restore_test
 
@@ -77,7 +78,7 @@ def test_unreadable_vmid_rules_are_reported_as_unknown_and_block_no_restore() ->
         node.overrides["vmid-rules"] = (3, "", "")
     trial = make_restore_test(world, "100")
 
-    for report in (plan(world, "150").report, planning.plan(trial, world.facts(*trial.reads), ()).report):
+    for report in (plan(world, "150").report, planning.plan(trial, facts_for(trial, world), ()).report):
         assert not report.refusals
         assert "unknown whether its next-id option allows the VMIDs" in report.impact[-1]
 
@@ -86,7 +87,7 @@ def test_a_restore_test_skips_the_vmids_of_earlier_tests() -> None:
     world = with_rules(backed_up_world(), "enforce=1,unique=1,upper=2000000", "1000100-1000400\n1000401\n")
     procedure = make_restore_test(world, "100")
 
-    planned = planning.plan(procedure, world.facts(*procedure.reads), ())
+    planned = planning.plan(procedure, facts_for(procedure, world), ())
 
     assert [test.test_id for test in planned.premise.tests] == [1000402]
 
@@ -98,7 +99,7 @@ def test_restore_test_reports_an_error_unless_its_vmid_is_in_the_enforced_range(
     world = with_rules(backed_up_world(), "enforce=1")
     procedure = make_restore_test(world, "100", as_id=as_id)
 
-    report = planning.plan(procedure, world.facts(*procedure.reads), ()).report
+    report = planning.plan(procedure, facts_for(procedure, world), ()).report
 
     assert [finding.code for finding in report.findings] == codes
 

@@ -25,6 +25,7 @@ from tests.support.in_memory.state.pools import DATA
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.outcomes import advice_after_success
+from tests.support.plans import facts_for
 from tests.support.restore_stage import KEY, damaged_world, make_restore, make_restore_stage
 from tests.support.script_kills import kill_script
 from tests.support.sweep_sampling import sample_kill_points
@@ -34,7 +35,7 @@ OLD = f"old-{KEY}-vm-100-disk-0"
 
 def run(process: Process, procedure: RestoreGuests) -> RunReport:
     site = process.run_context()
-    planned = planning.plan(procedure, site.observe(procedure.reads), ())
+    planned = planning.plan(procedure, facts_for(procedure, site), ())
     assert planned.report.refusals == ()
     return runs.start(planned, site, f"20261121-032104-{process.runs_directory.name}")
 
@@ -287,7 +288,7 @@ def test_failed_qmrestore_reports_only_the_volumes_that_it_created_as_leftovers(
 def test_guest_restore_reports_leftover_volumes_as_unknown_if_the_last_poll_times_out() -> None:
     world = damaged_world()
     procedure = make_restore(world, "100")
-    premise = procedure.premise(world.facts(*procedure.reads))
+    premise = procedure.premise(facts_for(procedure, world))
     usual = advice_after_success(procedure, premise, lambda reads: world.facts(*reads))
 
     world["pve01"].overrides["detached-tasks"] = (124, "", "")

@@ -11,6 +11,7 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.reports.runs import RunState
 from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.state.backups import vm_config
+from tests.support.plans import facts_for
 from tests.support.restore_stage import make_restore, make_restore_stage
 
 
@@ -27,6 +28,6 @@ def test_guest_restore_on_a_standalone_host_completes_without_a_note_about_quoru
         replace(make_restore(world, "100"), down=()),
     )
 
-    report = runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
+    report = runs.start(planning.plan(procedure, facts_for(procedure, site), ()), site, "20261121-032104-0001")
 
     assert (report.state, report.notes) == (RunState.DONE, ())

@@ -38,6 +38,7 @@ from tests.support.in_memory.state.storages import volumes_answer
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
+from tests.support.plans import facts_for
 from tests.support.report_output import present
 from tests.support.trial_stage import (
     TEST_SECONDS,
@@ -54,7 +55,7 @@ GIB = 2**30
 
 def plan(world: World, guests: str = "100", *accepts: Accept, **options: Any) -> planning.Planned:
     procedure = make_restore_test(world, guests, **options)
-    planned = planning.plan(procedure, world.facts(*procedure.reads), accepts)
+    planned = planning.plan(procedure, facts_for(procedure, world, accepts), accepts)
     assert not any(map(fix_problem, planned.report.findings))
     return planned
 
@@ -65,7 +66,7 @@ def codes(planned: planning.Planned) -> list[str]:
 
 def run(process: Process, guests: str) -> RunReport:
     site, procedure = process.run_context(), make_restore_test(backed_up_world(), guests)
-    return runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
+    return runs.start(planning.plan(procedure, facts_for(procedure, site), ()), site, "20261121-032104-0001")
 
 
 def test_restore_test_is_planned_on_the_guests_own_node_with_a_spare_vmid_and_a_memory_reserve() -> None:
@@ -109,7 +110,7 @@ def test_restore_test_avoids_vmids_with_backups_jobs_or_leftover_volumes() -> No
     procedure = make_restore_test(backed_up_world(), "100")
     procedure = replace(procedure, request=replace(procedure.request, used_ids=request.used_ids))
 
-    assert procedure.premise(backed_up_world().facts(*procedure.reads)).tests[0].test_id == 1000103
+    assert procedure.premise(facts_for(procedure, backed_up_world())).tests[0].test_id == 1000103
 
 
 @pytest.mark.parametrize(("options", "timeout"), [({"start": Start.NONE}, 300), ({"parallel": 4}, 300), ({}, 0)])
@@ -149,7 +150,7 @@ def test_restore_test_plan_names_a_backup_job_that_would_include_the_test_guest(
     procedure = make_restore_test(backed_up_world(), "100")
     procedure = replace(procedure, request=replace(procedure.request, jobs_for_all_guests=jobs))
 
-    impact = planning.plan(procedure, backed_up_world().facts(*procedure.reads), ()).report.impact
+    impact = planning.plan(procedure, facts_for(procedure, backed_up_world()), ()).report.impact
 
     assert impact[-1].startswith("backup job nightly selects all guests")
 

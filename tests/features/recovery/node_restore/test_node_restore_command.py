@@ -13,6 +13,7 @@ from pvefleet.features.access.trust.command import additional_keys
 from pvefleet.features.recovery.node_restore import command
 from tests.support.fleets import fleet_of
 from tests.support.node_restore_stage import NODE, RebuildWorld, host_files, make_backup, make_node_restore
+from tests.support.plans import facts_for
 
 
 def public_key(byte: bytes) -> str:
@@ -58,7 +59,7 @@ def test_node_restore_is_refused_if_no_node_can_ping_the_old_addresses() -> None
     old = host_files({"etc/hosts": f"10.99.0.2 {NODE}\n"})
     procedure = make_node_restore(make_backup(world, hosts={NODE: old}))
     world.reinstall(NODE)
-    situation = procedure.situation(world.facts(*procedure.reads))
+    situation = procedure.situation(facts_for(procedure, world))
     fleet = replace(fleet_of(world), nodes=tuple(SlowNode(name) for name in world.nodes))
 
     with pytest.raises(Refused, match="no node could ping them"):

@@ -29,12 +29,13 @@ from tests.support.node_restore_stage import (
 )
 from tests.support.outcomes import advice_lines
 from tests.support.pending_imports import add_import
+from tests.support.plans import facts_for
 
 OTHERS = ("pve01", "pve03")
 
 
 def planned(world: RebuildWorld, procedure: RestoreNode, *accepted: str) -> Planned:
-    facts = world.facts(*procedure.reads)
+    facts = facts_for(procedure, world)
     if reinstalled := procedure.special_hosts.reinstalled:
         facts = reinstalled.with_future_identity(facts)
     result = plan(procedure, facts, [Accept(*key.partition(":")[::2], "checked") for key in accepted])

@@ -27,6 +27,7 @@ from tests.support.node_restore_stage import (
     make_node_restore,
     stage_with_reinstalled_node,
 )
+from tests.support.plans import facts_for
 
 pytestmark = pytest.mark.slow
 
@@ -47,7 +48,7 @@ def restore(process: Process, run: str = "20261121-032104-0001") -> RunReport:
     world, site = process.stage.world, process.run_context()
     assert isinstance(world, RebuildWorld)
     procedure = make_node_restore(make_backup(world, OLD_STATE))
-    return runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, run)
+    return runs.start(planning.plan(procedure, facts_for(procedure, site), ()), site, run)
 
 
 def assert_rejoined(stage: Stage) -> None:

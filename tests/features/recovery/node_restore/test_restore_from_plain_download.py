@@ -10,7 +10,7 @@ import pytest
 
 from pvefleet.engine import runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.engine.planning import Planned, plan
+from pvefleet.engine.planning import Planned, plan, plan_reads
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.facts.guests.held import read_record
 from pvefleet.features.guest_power.procedures import StartGuests
@@ -36,6 +36,7 @@ from tests.support.node_restore_stage import (
     make_rebuild_stage,
     stage_with_reinstalled_node,
 )
+from tests.support.plans import facts_for
 
 pytestmark = pytest.mark.slow
 
@@ -60,7 +61,7 @@ def download(tmp_path_factory: pytest.TempPathFactory) -> Download:
 
 
 def planned(world: RebuildWorld, procedure: RestoreNode | StartGuests, *accepted: str) -> Planned:
-    facts = world.facts(*procedure.reads, *VOLUME_READS)
+    facts = world.facts(*plan_reads(procedure), *VOLUME_READS)
     if reinstalled := procedure.special_hosts.reinstalled:
         facts = reinstalled.with_future_identity(facts)
     result = plan(procedure, facts, [Accept(*key.partition(":")[::2], "checked") for key in accepted])
@@ -70,7 +71,11 @@ def planned(world: RebuildWorld, procedure: RestoreNode | StartGuests, *accepted
 
 def restore(stage: Stage, procedure: RestoreNode, *accepted: str) -> None:
     site = stage.process("one").run_context()
-    result = plan(procedure, site.observe(procedure.reads), [Accept(code, "", "checked") for code in accepted])
+    result = plan(
+        procedure,
+        facts_for(procedure, site, [Accept(code, "", "checked") for code in accepted]),
+        [Accept(code, "", "checked") for code in accepted],
+    )
     assert runs.start(result, site, "20261121-032104-0001").state is RunState.DONE
 
 

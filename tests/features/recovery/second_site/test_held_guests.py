@@ -8,6 +8,7 @@ import pytest
 
 from pvefleet.core.bmc import Power
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.planning import plan_reads
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.section import STANDBYS
@@ -20,6 +21,7 @@ from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.backups import HOUR
 from tests.support.pasting import refusals_for_command
+from tests.support.plans import facts_for
 from tests.support.standby import (
     OTHER_UUID,
     PROD_IS_OFF,
@@ -132,7 +134,7 @@ def test_cluster_start_skips_a_guest_that_was_held_for_another_cluster_after_the
     ran = (ClusterGuest(100, "qemu", "pve01", "web"), ClusterGuest(102, "lxc", "pve01", "dns"))
     procedure = StartCluster(ran, kept_off=(100, 102))
 
-    premise = procedure.premise(prod.facts(*procedure.reads - {STANDBYS}))
+    premise = procedure.premise(prod.facts(*plan_reads(procedure) - {STANDBYS}))
 
     assert [guest.vmid for guest in (*premise.guests, *premise.kept_off)] == [102, 102]
 
@@ -142,7 +144,7 @@ def test_undrain_does_not_start_a_guest_that_was_held_for_another_cluster_during
     prod.hold(100, site="dr")
     procedure = Undrain("pve01", stopped=(StoppedGuest(100, "qemu", "web"), StoppedGuest(102, "lxc", "dns")))
 
-    assert [guest.vmid for guest in procedure.premise(prod.facts(*procedure.reads)).starts] == [102]
+    assert [guest.vmid for guest in procedure.premise(facts_for(procedure, prod)).starts] == [102]
 
 
 def test_node_restore_does_not_release_a_guest_held_for_another_cluster() -> None:
