@@ -13,7 +13,7 @@ from pvefleet.cli.fleet import Fleet
 from pvefleet.cli.registry import call_feature
 from pvefleet.cli.stored_run import stored_lanes, stored_procedure
 from pvefleet.cli.views.present import present_note
-from pvefleet.core.advice import Fix, Hint, pvefleet_step, suggest
+from pvefleet.core.advice import Ending, Fix, Hint, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement, off_statement
 from pvefleet.core.node import Node
@@ -24,10 +24,10 @@ from pvefleet.engine.journal import last_epoch, run_state, step_history
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
 from pvefleet.engine.lanes import steps_of
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.reports.runs import Ending, RunNoteReport, RunReport, RunState
+from pvefleet.engine.reports.runs import RunNoteReport, RunReport, RunState
 from pvefleet.engine.reverts import abort_lanes
 from pvefleet.engine.run_context import RunContext
-from pvefleet.engine.run_last_line import with_endings
+from pvefleet.engine.run_endings import with_endings
 from pvefleet.engine.run_report import first_titles
 from pvefleet.engine.split_brain import find_split_brain
 from pvefleet.facts.observation import Unread

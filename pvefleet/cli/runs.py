@@ -33,7 +33,7 @@ from pvefleet.cli.stopped_run_advice import with_way_on
 from pvefleet.cli.stored_run import stored_lanes, stored_procedure, stored_summary
 from pvefleet.cli.views.present import present_note
 from pvefleet.cli.views.progress import progress
-from pvefleet.core.advice import Hint, pvefleet_step, suggest
+from pvefleet.core.advice import Ending, Hint, pvefleet_step, suggest
 from pvefleet.core.errors import NotUnderstood, Refused, UsageError
 from pvefleet.core.fingerprint import ClusterMatch
 from pvefleet.core.program import PROGRAM
@@ -51,7 +51,6 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.reports.run_list import RunListReport, RunRow
 from pvefleet.engine.reports.runs import (
     PASSED,
-    Ending,
     PlanReport,
     RunNoteReport,
     RunReport,
@@ -61,7 +60,7 @@ from pvefleet.engine.reports.runs import (
 )
 from pvefleet.engine.run_advice import loss_ending
 from pvefleet.engine.run_context import RunContext
-from pvefleet.engine.run_last_line import with_endings
+from pvefleet.engine.run_endings import with_endings
 from pvefleet.facts.quorum.memberships import EVIDENCE
 from pvefleet.facts.runs.held_run import rescuing_run
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from pvefleet.cli.run_review import COMMANDS
-from pvefleet.core.advice import pvefleet_step, suggest
+from pvefleet.core.advice import Ending, pvefleet_step, suggest
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import runs
@@ -15,9 +15,9 @@ from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.lost_nodes import NodeWatch
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.reports.runs import Ending, RunReport, RunState
+from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.engine.run_context import RunContext
-from pvefleet.engine.run_last_line import with_endings
+from pvefleet.engine.run_endings import with_endings
 from pvefleet.facts.base import QUORUM
 from pvefleet.model.runs.open_run import down_nodes
 

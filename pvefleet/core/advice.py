@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from enum import Enum, StrEnum, auto
+from enum import Enum, IntEnum, StrEnum, auto
 from itertools import pairwise
 
 from pvefleet.core.program import PROGRAM
@@ -101,6 +101,33 @@ class NextStep:
 
 Fix = tuple[NextStep, ...]
 """The steps that repair one problem, in order."""
+
+
+class Ending(IntEnum):
+    """A reason to end a screen with a command. The first that applies decides. Most concern only runs."""
+
+    ACTIVE = auto()
+    """The run's process is still at work."""
+    RESCUED = auto()
+    """Another run has taken the guests of this one."""
+    FIRED_TIMER = auto()
+    RESCUE = auto()
+    """The run's own advice would be refused for guests that have unreplicated data."""
+    WAITING_RUN = auto()
+    """Another run has waited for this one."""
+    LOST_NODE = auto()
+    NEW_ATTEMPT = auto()
+    """The status leads to ``run.show``, so that report must lead further."""
+    BLOCKER = auto()
+    """A gate cannot pass until the operator acts."""
+    LEFTOVERS = auto()
+    SUGGESTION = auto()
+    """The procedure or one of its steps knows what comes next."""
+    NATIVE_REPAIR = auto()
+    RETRY = auto()
+    STATUS = auto()
+    FINDING = auto()
+    DEFAULT = auto()
 
 
 Hint = NextStep | Fix | str

@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Sequence
 
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import Ending, pvefleet_step
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine.codec import decode
 from pvefleet.engine.demands import poll_for
 from pvefleet.engine.journal import AWAITED, Entry, last_epoch
-from pvefleet.engine.reports.runs import CLOSED, Ending, RunReport, RunState
-from pvefleet.engine.run_last_line import with_endings
+from pvefleet.engine.reports.runs import CLOSED, RunReport, RunState
+from pvefleet.engine.run_endings import with_endings
 from pvefleet.engine.state_machine import Stopped
 from pvefleet.facts.section import Reads
 from pvefleet.model.cluster import Cluster

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from pvefleet.core.advice import run_next
+from pvefleet.core.advice import Ending, run_next
 from pvefleet.engine.lanes import Lane, actions_of
-from pvefleet.engine.reports.runs import CLOSED, Ending, RunReport
-from pvefleet.engine.run_last_line import with_endings
+from pvefleet.engine.reports.runs import CLOSED, RunReport
+from pvefleet.engine.run_endings import with_endings
 from pvefleet.facts.runs.held_run import FiredTimer
 from pvefleet.model.runs.fired_timers import closing_fix, describe_fired_timers, has_replaced_step
 

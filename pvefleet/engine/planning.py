@@ -8,7 +8,7 @@ from functools import partial
 from itertools import dropwhile
 from typing import Any, TypeVar
 
-from pvefleet.core.advice import Fix, suggest
+from pvefleet.core.advice import Ending, Fix, suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.failover import MIGRATION_FACTS_UNREAD
@@ -269,7 +269,7 @@ def plan(procedure: Procedure[Any], cluster: Cluster, accepts: Sequence[Accept])
         down = procedure.special_hosts.presumed_down
         hazards = [finding for finding in power_on_findings(cluster) if finding.subject in down] if down else []
         hint = hint or write_checks.fix_for_rejected_writes(cluster)
-        hint = last_line(blockers, is_refusal=True, default=hint, hazards=hazards)
+        hint = last_line(blockers, {Ending.DEFAULT: hint}, is_refusal=True, hazards=hazards)
     return Planned(procedure, cluster, premise, lanes, report.ending_with(hint), transient, optional)
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from pvefleet.core.advice import Fix, NextStep, NextStepKind, pvefleet_step, remark, run_next, suggest
+from pvefleet.core.advice import Ending, Fix, NextStep, NextStepKind, pvefleet_step, remark, run_next, suggest
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import quorum_gains, unreplicated_data
@@ -16,7 +16,7 @@ from pvefleet.engine.journal import Entry, last_epoch
 from pvefleet.engine.lanes import Lane, actions_of, steps_and_undo_steps
 from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.reports.runs import Ending, RunState, TakenRisk
+from pvefleet.engine.reports.runs import RunState, TakenRisk
 from pvefleet.engine.state_machine import History, Phase
 from pvefleet.engine.steps import ActionStep, Step, actions_in
 from pvefleet.engine.unreplicated_data import DataGuard

@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import cache
 from typing import Any
 
-from pvefleet.core.advice import NextStep, pvefleet_step
+from pvefleet.core.advice import Ending, NextStep, pvefleet_step
 from pvefleet.core.errors import ExitCode, Interrupted, LocalFailure, NodeError, Superseded
 from pvefleet.core.task_call import TaskCall
 from pvefleet.engine import guard, journal_copies, reverts
@@ -20,9 +20,9 @@ from pvefleet.engine.lanes import Lane
 from pvefleet.engine.lost_nodes import NodeWatch
 from pvefleet.engine.object_states import Observation
 from pvefleet.engine.procedure import Procedure
-from pvefleet.engine.reports.runs import CLOSED, Ending, RunEvent, RunReport, RunState
+from pvefleet.engine.reports.runs import CLOSED, RunEvent, RunReport, RunState
 from pvefleet.engine.run_advice import MAX_DIAGNOSED, find_leftovers, loss_ending
-from pvefleet.engine.run_last_line import with_endings
+from pvefleet.engine.run_endings import with_endings
 from pvefleet.engine.run_report import build_run_report, leaves_nothing, premise_of, unreverted_settings
 from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.state_machine import History, Phase, Stopped

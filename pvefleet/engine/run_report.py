@@ -25,7 +25,7 @@ from pvefleet.engine.run_advice import (
     run_advice,
     ways_to_close,
 )
-from pvefleet.engine.run_last_line import with_endings
+from pvefleet.engine.run_endings import with_endings
 from pvefleet.engine.state_machine import History, Phase
 from pvefleet.engine.steps import ActionStep, Step, VerificationStep, actions_in, is_hidden_if_done
 from pvefleet.facts.section import Reads

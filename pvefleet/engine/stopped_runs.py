@@ -13,7 +13,7 @@ import re
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
-from pvefleet.core.advice import NextStep, pvefleet_step
+from pvefleet.core.advice import Ending, NextStep, pvefleet_step
 from pvefleet.core.errors import NotNow
 from pvefleet.core.formatting import listed
 from pvefleet.core.node import Node
@@ -26,9 +26,9 @@ from pvefleet.engine.lanes import steps_of
 from pvefleet.engine.lease import Lease, LeaseHeld
 from pvefleet.engine.object_states import targets_of
 from pvefleet.engine.planning import Planned
-from pvefleet.engine.reports.runs import Ending, RunReport, RunState
+from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.engine.run_context import RunContext
-from pvefleet.engine.run_last_line import with_endings
+from pvefleet.engine.run_endings import with_endings
 from pvefleet.facts.agent import black_box
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.runs.held_run import RESCUED_BY

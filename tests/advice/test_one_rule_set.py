@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from pvefleet.core.advice import accept_step, remark, suggest
+from pvefleet.core.advice import Ending, accept_step, remark, suggest
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.failover import DATA_LOSS_EXCEEDS_RPO
 from pvefleet.core.findings.node import NODE_DOWN
@@ -35,7 +35,7 @@ def test_default_is_used_if_no_finding_asks_for_an_action_and_never_ends_with_a_
     idle = NODE_DOWN.finding("pve01", "", fix=(remark("No action is needed"),))
     accept = accept_step(DATA_LOSS_EXCEEDS_RPO, condition="If that loss is tolerable")
 
-    assert last_line([idle], default=(accept,))[-1].command == TaskCall("explain", DATA_LOSS_EXCEEDS_RPO)
+    assert last_line([idle], {Ending.DEFAULT: (accept,)})[-1].command == TaskCall("explain", DATA_LOSS_EXCEEDS_RPO)
 
 
 def test_protection_of_data_ends_a_refusal_below_the_fix_for_its_blocker() -> None:

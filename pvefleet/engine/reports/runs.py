@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from enum import IntEnum, StrEnum, auto
+from enum import StrEnum
 
-from pvefleet.core.advice import Fix, NextStep, hint_text
+from pvefleet.core.advice import Ending, Fix, NextStep, hint_text
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.core.stored_names import NOT_STORED
@@ -258,32 +258,6 @@ class RunStep:
     check_only: bool = False
 
 
-class Ending(IntEnum):
-    """A reason to end the report of a run with a command. The first reason that applies decides."""
-
-    ACTIVE = auto()
-    """The run's process is still at work."""
-    RESCUED = auto()
-    """Another run has taken the guests of this one."""
-    FIRED_TIMER = auto()
-    RESCUE = auto()
-    """The run's own advice would be refused for guests that have unreplicated data."""
-    WAITING_RUN = auto()
-    """Another run has waited for this one."""
-    LOST_NODE = auto()
-    NEW_ATTEMPT = auto()
-    """The status leads to ``run.show``, so that report must lead further."""
-    BLOCKER = auto()
-    """A gate cannot pass until the operator acts."""
-    LEFTOVERS = auto()
-    SUGGESTION = auto()
-    """The procedure or one of its steps knows what comes next."""
-    NATIVE_REPAIR = auto()
-    RETRY = auto()
-    STATUS = auto()
-    DEFAULT = auto()
-
-
 @dataclass(frozen=True, slots=True)
 class RunReport:
     """A run and its outcome.
@@ -332,7 +306,7 @@ class RunReport:
     advice: tuple[NextStep, ...] = ()
     failures: tuple[StepFailure, ...] = ()
     endings: Mapping[Ending, Fix] = field(default_factory=dict, compare=False, repr=False, metadata=NOT_STORED)
-    """The candidates for the last line, from which :func:`pvefleet.engine.run_last_line.with_ending` has chosen."""
+    """The candidates for the last line, from which :func:`pvefleet.engine.run_endings.with_ending` has chosen."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "next", tuple(map(hint_text, self.advice)))

@@ -1,13 +1,13 @@
-"""Choose the last line of a report or a plan. Operators run that line without reading the rest.
+"""Choose the last line of a report, a plan or a run. Operators run that line without reading the rest.
 
 A rule about which fix comes first, or about what the last line must never be, belongs here.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
-from pvefleet.core.advice import Fix, next_steps, remark, with_safe_end
+from pvefleet.core.advice import Ending, Fix, next_steps, remark, with_safe_end
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings import guests, ha, held_guests, jobs, links, node, quorum, replication
 from pvefleet.core.findings.catalogue import kind_by_code
@@ -35,21 +35,30 @@ _ALREADY_DIVERGING = frozenset({quorum.SPLIT_BRAIN, guests.RUNS_ON_SEVERAL_NODES
 
 
 def last_line(
-    findings: Sequence[Finding], *, is_refusal: bool = False, default: Fix = (), hazards: Sequence[Finding] = ()
+    findings: Sequence[Finding] = (),
+    offered: Mapping[Ending, Fix] | None = None,
+    *,
+    is_refusal: bool = False,
+    hazards: Sequence[Finding] = (),
 ) -> Fix:
     """Return the steps that end a screen: the start of the most urgent fix. The last step never accepts a risk.
 
     Args:
+        offered: the candidates besides the fixes of *findings*, by their reasons.
         is_refusal: whether *findings* block a change. A risk that could be accepted then comes last.
-        default: the steps to take if no finding asks for an action.
         hazards: the findings about the offline nodes of a rescue whose return would overwrite data. That data is
             protected last, which is first for an operator who runs only the last line.
     """
     ordered = _by_urgency(findings)
     if is_refusal:
         ordered.sort(key=lambda finding: finding.acceptable)
-    first = next((finding for finding in ordered if _start_of_fix(finding, finding.advice)), None)
-    steps = _start_of_fix(first, _fix_for_all_alike(first, ordered)) if first else default
+    candidates = dict(offered or {})
+    if first := next((finding for finding in ordered if _start_of_fix(finding, finding.advice)), None):
+        candidates[Ending.FINDING] = _start_of_fix(first, _fix_for_all_alike(first, ordered))
+    reason, steps = min(candidates.items(), default=(Ending.DEFAULT, ()))
+    if reason < Ending.FINDING and steps and steps[-1].is_suggestion:
+        # The command's own refusal shows the risk, which a run's other advice says how to accept.
+        steps = (*steps[:-1], steps[-1].map_call(lambda call: call.without("--accept")))
     protection = next_steps(hazards[0].advice) if hazards else ()
     if begins_with_protection(protection):
         steps = (*steps, *protection)

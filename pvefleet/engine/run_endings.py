@@ -1,35 +1,34 @@
-"""Choose the last line of a run's report. Other modules only offer candidates, each with its reason."""
+"""Collect the candidates for the last line of a run's report, and fit its other advice to the one that is chosen."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
 
-from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark
+from pvefleet.core.advice import Ending, Fix, NextStep, pvefleet_step, remark
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
-from pvefleet.engine.reports.runs import CLOSED, Ending, RunReport
+from pvefleet.engine.reports.runs import CLOSED, RunReport
 from pvefleet.engine.reports.step_failure import StepFailure
+from pvefleet.model.advice.last_line import last_line
 
 _FAILED_AGAIN = remark("this has failed more than once, so another attempt alone is unlikely to help")
 
 
 def with_endings(report: RunReport, offered: Mapping[Ending, Fix]) -> RunReport:
-    """Return the report so that it ends with the most urgent of the *offered* and its earlier candidates.
-
-    The last line never accepts a risk, and never repeats a step that has failed more than once.
-    """
+    """Return the report so that it ends with the most urgent of the *offered* and its earlier candidates."""
     endings = {**report.endings, **offered}
-    reason = min(endings, default=Ending.DEFAULT)
-    advice, ending = report.advice, endings.get(reason, ())
     failure = next((failure for failure in report.failures if failure.repeated), None)
-    if failure and ending and (retry := _retry(report, reason, ending[-1])):
-        advice, ending = (_FAILED_AGAIN, *advice), (retry, _closer_look(failure))
-    elif ending and ending[-1].is_suggestion:
-        # The command's own refusal shows the risk, which the steps above say how to accept.
-        ending = (*ending[:-1], ending[-1].map_call(lambda call: call.without("--accept")))
+    # Another attempt at a step that has failed more than once is offered only together with a search for the cause.
+    retries = {
+        reason: (retry, _closer_look(failure))
+        for reason, fix in endings.items()
+        if failure and fix and (retry := _retry(report, reason, fix[-1]))
+    }
+    ending = last_line(offered=endings | retries)
+    advice = (_FAILED_AGAIN, *report.advice) if ending in retries.values() else report.advice
     # Only the procedure's own suggestions are alternatives to the last line.
-    has_alternatives = reason >= Ending.LEFTOVERS and _FAILED_AGAIN not in advice
+    has_alternatives = all(reason >= Ending.LEFTOVERS for reason in endings) and _FAILED_AGAIN not in advice
     replaced = {step.command for step in ending if step.command and not step.is_suggestion}
     kept = (step for step in advice if step.command not in replaced and (has_alternatives or not step.is_suggestion))
     steps = tuple(dict.fromkeys((*kept, *ending)))
