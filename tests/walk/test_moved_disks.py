@@ -2,18 +2,20 @@
 
 import re
 from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
 from unittest.mock import patch
 
 import pytest
 
 from tests.support.in_memory.state.pools import DATA, Volume
-from tests.support.in_memory.state.storages import LOCAL_LVM
 from tests.support.old_disks import assert_runs_on_old_disks, disks
 from tests.walk.site import Guest, Site
 
 pytestmark = pytest.mark.slow
 
-ZFS, LVM = "local-zfs", "local-lvm"
+ZFS, LVM, FILES, THICK = "local-zfs", "local-lvm", "files", "thick"
+KINDS = {LVM: "lvmthin", FILES: "dir", THICK: "lvm"}
 # The old volumes, and the storage of each disk after the restore.
 LAYOUTS = {
     "zfs to lvm": ((f"{ZFS}:vm-100-disk-1", f"{ZFS}:vm-100-disk-0"), (LVM, LVM)),
@@ -23,6 +25,13 @@ LAYOUTS = {
     "both stay": ((f"{ZFS}:vm-100-disk-0", f"{LVM}:vm-100-disk-0"), (ZFS, LVM)),
     "lvm stays": ((f"{LVM}:vm-100-disk-0", f"{LVM}:vm-100-disk-1"), (LVM, LVM)),
 }
+WITHOUT_SNAPSHOTS = {
+    "files stay": ((f"{FILES}:100/vm-100-disk-1.qcow2", f"{FILES}:100/vm-100-disk-0.raw"), (FILES, FILES)),
+    "files to zfs": ((f"{FILES}:100/vm-100-disk-0.qcow2",), (ZFS,)),
+    "file and zfs": ((f"{ZFS}:vm-100-disk-0", f"{FILES}:100/vm-100-disk-0.raw"), (ZFS, ZFS)),
+    "file and lvm": ((f"{LVM}:vm-100-disk-2", f"{FILES}:100/vm-100-disk-0.raw"), (LVM, LVM)),
+    "thick to lvm": ((f"{THICK}:vm-100-disk-0",), (LVM,)),
+}
 
 
 def configure(world, volumes):
@@ -30,28 +39,46 @@ def configure(world, volumes):
     world.shared.confs[world.place(100)] = "name: vm100\nmemory: 512\n" + "".join(lines)
 
 
+def add_volume(world, node, volume, content):
+    storage, _, name = volume.partition(":")
+    world.plain_volumes[node, volume] = content
+    world.storage_contents[node][storage, KINDS[storage]] += (name,)
+
+
+def with_duplication(site, native, node, command):
+    """Carry out the advised duplication of disks. test_copy_advice.py runs such commands on real files."""
+    paths = re.findall(r"qemu-img convert .*? (/\S+) (/\S+)\.part ", command)
+    for pair in paths:
+        old, new = (path.replace("/srv/images/", f"{FILES}:").replace("/dev/big/", f"{THICK}:") for path in pair)
+        add_volume(site.model, node, new, replace(site.model.plain_volumes[node, old], origin=f"duplicate of {old}"))
+    return 0 if paths else native(node, command)
+
+
 @contextmanager
 def after_second_failure(directory, layout, *, is_salvaged=False, before=lambda *_: None):
     """Restore the guest of pve03, and let its new node fail after pve03 has returned. Provide the old disks."""
-    site, (volumes, storages) = Site(directory), LAYOUTS[layout]
+    site, (volumes, storages) = Site(directory), (LAYOUTS | WITHOUT_SNAPSHOTS)[layout]
     world = site.model
     world.storage_cfg += f"\nlvmthin: {LVM}\n\tcontent images,rootdir\n\tthinpool data\n\tvgname pve\n"
-    with site.running():
+    world.storage_cfg += (
+        f"\ndir: {FILES}\n\tpath /srv\n\tcontent images\n\nlvm: {THICK}\n\tvgname big\n\tcontent images\n"
+    )
+    with site.running(), patch.object(site, "native", partial(with_duplication, site, site.native)):
         site.add(Guest(100, "backup"), "pve03")
         for contents in world.storage_contents.values():
-            contents[LOCAL_LVM] = ()
+            contents.update(dict.fromkeys(KINDS.items(), ()))
         first = world.pools.volumes["pve03"].pop(f"{DATA}/vm-100-disk-0")
         for volume, content in zip(volumes, (first, Volume()), strict=False):
             storage, _, name = volume.partition(":")
             if storage == ZFS:
                 world.pools.volumes["pve03"][f"{DATA}/{name}"] = content
             else:
-                world.plain_volumes["pve03", volume] = content
-                world.storage_contents["pve03"][LOCAL_LVM] += (name,)
+                add_volume(world, "pve03", volume, content)
         configure(world, volumes)
         site.back_up(100)
         (volid,), targets = world.archives, iter(storages)
         world.archives[volid] = re.sub(r"(?m)(?<=^scsi\d: )[\w-]+", lambda _: next(targets), world.archives[volid])
+        world.archives[volid] = re.sub(r"(?m)^(scsi\d: local-\w+:)100/([\w-]+)\.\w+", r"\1\2", world.archives[volid])
         site.wait(100.0)
         old = disks(site, "pve03")
         site.die("pve03")
@@ -74,6 +101,52 @@ def test_the_guest_starts_from_its_old_disks_on_their_storages(tmp_path, layout,
         assert site.model.config(100).options["scsi0"] == f"{LAYOUTS[layout][0][0]},discard=on,size=4G"
         site.come_back(second)
         assert (site.turn(), site.faults) == ("ok", []), "\n".join(site.log)
+
+
+def assert_runs_on_duplicates(site, layout, old):
+    assert list(site.model.nodes_running(100)) == ["pve03"], "\n".join(site.log)
+    for (key, disk), volume in zip(disks(site, "pve03").items(), WITHOUT_SNAPSHOTS[layout][0], strict=True):
+        if volume.startswith((FILES, THICK)):
+            assert disk.origin == f"duplicate of {volume}"
+            assert site.model.plain_volumes["pve03", volume] is old[key]
+        else:
+            assert disk is old[key]
+
+
+@pytest.mark.parametrize("layout", WITHOUT_SNAPSHOTS)
+def test_the_guest_starts_from_duplicates_of_old_disks_that_no_snapshot_can_save(tmp_path, layout):
+    with after_second_failure(tmp_path, layout, is_salvaged=" and " in layout) as (site, second, old):
+        site.turn()
+        site.turn()
+        assert_runs_on_duplicates(site, layout, old)
+        site.come_back(second)
+        assert (site.turn(), site.faults) == ("ok", []), "\n".join(site.log)
+
+
+@pytest.mark.parametrize("is_salvaged", [False, True])
+@pytest.mark.parametrize("owner", ["pve03", "another node"])
+@pytest.mark.parametrize("layout", ["zfs to lvm", "lvm to zfs", "file and lvm", "files to zfs"])
+def test_a_guest_on_a_running_node_without_its_disks_gets_its_old_disks(tmp_path, layout, owner, is_salvaged):
+    def salvage(site, _):
+        if is_salvaged and layout != "files to zfs":
+            assert site.type("pvefleet guest.salvage pve03") == 0, site.screen_text
+
+    with after_second_failure(tmp_path, layout, before=salvage) as (site, second, old):
+        (owner,) = {"pve03"} & {owner} or {"pve01", "pve02"} - {second}
+        confs = site.model.shared.confs
+        place = site.model.place(100)
+        confs[(owner, *place[1:])] = confs.pop(place)
+        site.model.update_guest_lists(100)
+        # Without any volume, an in-memory node has no pool.
+        site.model.pools.volumes.setdefault(owner, {})[f"{DATA}/vm-999-disk-0"] = Volume()
+        for _ in range(3):
+            site.turn("pvefleet guest.start 100", commands=2)
+            if list(site.model.nodes_running(100)):
+                break
+        if layout in LAYOUTS:
+            assert_runs_on_old_disks(site, old)
+        else:
+            assert_runs_on_duplicates(site, layout, old)
 
 
 def test_the_snapshots_in_the_configuration_keep_their_volumes(tmp_path):

@@ -52,6 +52,7 @@ class Relocated:
             are, after their state has been saved in the new *snapshot*.
         kept_volumes: the same for thin logical volumes, each as its storage, its path, and the path that has its data.
         reattached: each disk option that gets its old volume back, with its present and its old volume ID.
+        duplicates: each old volume that stays unchanged, with its duplicate, which the guest uses instead.
         lacks_to_start: the guest would be started, but its new node lacks a device, file or key.
     """
 
@@ -80,6 +81,7 @@ class Relocated:
     kept_from: tuple[str, ...] = ()
     kept_volumes: tuple[tuple[str, str, str], ...] = ()
     reattached: tuple[tuple[str, str, str], ...] = ()
+    duplicates: tuple[tuple[str, str], ...] = ()
     lacks_to_start: bool = field(default=False, compare=False, metadata=NOT_STORED)
 
     @property

@@ -230,6 +230,8 @@ def failover_row(guest: Relocated, lost: str, now: float = 0.0) -> GuestMove:
     if kept := guest.kept_disks:
         disks = "old" if guest.set_aside or list(kept) == list(kept.values()) else "salvaged"
         notes.append(f"the guest starts from its {disks} disks on {guest.target}: {listed(list(kept.values()))}")
+    if guest.duplicates:
+        notes.append(f"the guest starts from a duplicate of {listed([old for old, _ in guest.duplicates])}")
     if guest.destroyed_snapshots:
         notes.append(f"the rollback destroys newer snapshots on {guest.target}: {', '.join(guest.destroyed_snapshots)}")
     if guest.needs_rollback:

@@ -14,9 +14,10 @@ from pvefleet.facts.guests.replica_files import REPLICA_FILES
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.failover.decide import FailoverOptions
 from pvefleet.features.failover.starts import DEFAULT_START, StartPolicy, known_states
+from pvefleet.features.guests.copy_advice import duplicate_step
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.copies.listing import COPY_READS, spare_copies
+from pvefleet.model.copies.listing import COPY_READS, copy_to_duplicate, spare_copies
 from pvefleet.model.copies.old_volumes import old_volumes
 from pvefleet.model.copies.restore_points import restore_points
 from pvefleet.model.guests import owed
@@ -37,6 +38,13 @@ def restore_advice(cluster: Cluster, options: FailoverOptions, vmids: Sequence[i
     if unknown := [old.evidence[-1] for old in left if old.unknown]:
         yield remark(f"whether a newer copy exists is unknown: {'; '.join(unknown)}")
     newest = {vmid: points.by_vmid[vmid][0].taken for vmid in vmids if vmid in points.by_vmid}
+    for vmid in vmids:
+        if (copy := copy_to_duplicate(cluster, vmid)) and (copy.time or 0) > newest.get(vmid, 0):
+            yield remark(
+                f"the old disks of guest {vmid} on {copy.node} are its newest copy; repeat the failover afterwards"
+            )
+            yield duplicate_step(cluster, vmid, copy)
+            return
     missing = [vmid for vmid in vmids if vmid not in newest]
     # Listing again does not help with the storages of a node that is down.
     down = {node.name for node in cluster.nodes if is_down(cluster, node.name)}

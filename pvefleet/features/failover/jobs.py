@@ -63,7 +63,7 @@ def volumes_without_job(cluster: Cluster, going: Sequence[Relocated]) -> tuple[t
     return tuple(
         (guest.vmid, own_local_volumes(guest.vmid, view.configs[guest.vmid], view.storages.value))
         for guest in going
-        if (guest.disks or guest.kept_volumes) and not job_to(view, guest.vmid, guest.target)
+        if (guest.disks or guest.kept_volumes or guest.duplicates) and not job_to(view, guest.vmid, guest.target)
     )
 
 

@@ -46,16 +46,16 @@ def zfs_disks_of(copy: Copy, storages: Mapping[str, Storage]) -> tuple[LocalDisk
 def starting_from(guest: Relocated, copy: Copy, *, stamp: int, storages: Mapping[str, Storage]) -> Relocated:
     """Return *guest* with the preparation that *copy* needs. *stamp* is the number in the name of a new snapshot."""
     if copy.has_own_writes:
-        volumes = []
+        volumes, duplicates = [], {volume for _, volume in copy.duplicates}
         for (_, disk), source in zip(copy.attached_as, copy.volumes, strict=False):
-            if not is_dataset(source):
+            if not is_dataset(source) and source not in duplicates:
                 storage, _, name = disk.partition(":")
                 group = f"/dev/{storages[storage].get('vgname')}"
                 volumes.append((storage, f"{group}/{name}", f"{group}/{source.partition(':')[2]}"))
         # On LVM, the snapshot is a salvaged copy, whose name has the time of its data. That very name may be taken.
         snapshot = f"salvage-{(copy.time or 0) + 1 if volumes else stamp}"
         datasets = tuple(filter(is_dataset, copy.volumes))
-        guest = replace(guest, snapshot=snapshot, reattached=copy.reattached)
+        guest = replace(guest, snapshot=snapshot, reattached=copy.reattached, duplicates=copy.duplicates)
         return replace(guest, kept_from=datasets, kept_volumes=tuple(volumes))
     back = tuple(dict.fromkeys((*copy.newer_datasets, *copy.modified_datasets)))
     return replace(guest, snapshot=copy.snapshot, back=back, destroyed_snapshots=copy.newer_snapshots)

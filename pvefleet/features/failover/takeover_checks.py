@@ -60,10 +60,8 @@ def never_ran_on_target(cluster: Cluster, *, guests: Sequence[Relocated], lost: 
             continue
         if is_running_on_target(cluster, guest):
             return unmet(f"guest {guest.vmid} is running on {guest.target}")
-        if guest.kept_volumes:
-            return unmet(
-                f"guest {guest.vmid} may have run on {guest.target}; LVM does not show whether a disk has changed"
-            )
+        if guest.kept_volumes or guest.duplicates:
+            return unmet(f"guest {guest.vmid} may have run on {guest.target}; only ZFS shows that a disk has changed")
         for name in guest.disks:
             pool = known_pool(cluster, guest.target)
             if not _is_newest(pool, name, guest.snapshot) or pool.datasets[name].written:

@@ -33,6 +33,7 @@ from pvefleet.features.guest_power.other_site import held_link
 from pvefleet.features.guest_power.premise import Action, PowerGuest
 from pvefleet.features.guests.backup.other_site import UNREAD_HOLDS
 from pvefleet.features.guests.locks.kinds import HIBERNATED, unlock_advice
+from pvefleet.features.guests.placement.fit import Need
 from pvefleet.features.guests.placement.prerequisites import start_obstacles
 from pvefleet.features.guests.startup import startup_of
 from pvefleet.features.guests.steps import pending_imports
@@ -41,6 +42,7 @@ from pvefleet.features.ha.resource_steps import STARTED
 from pvefleet.features.ha.stopped_services import why_lrm_cannot_act, why_no_crm_can_take_over
 from pvefleet.model.advice.common_cause import with_common_cause
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.listing import COPY_READS
 from pvefleet.model.guests.guest import PROGRAMS, Guest, GuestState
 from pvefleet.model.guests.owed import held_guests
 from pvefleet.model.guests.ownership import why_owners_are_unconfirmed
@@ -255,6 +257,8 @@ class _Judge:
         ask(REPLICATION_CONFIG, LOCAL_VOLUMES, HOST_RESOURCES)
         with if_polled():
             missing = next(start_obstacles(self._facts, guest), None)
+        if missing and missing.need is Need.VOLUME:
+            ask(*COPY_READS)
         if missing:
             return (*risks, Obstacle(START_WOULD_FAIL, str(guest.vmid), missing.why, missing.fix))
         return risks

@@ -26,8 +26,8 @@ from pvefleet.core.findings.rescue import (
 from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.grouping import grouped
 from pvefleet.facts.advice_needs import RECENT_BOOT_SECONDS
+from pvefleet.features.guests.copy_advice import recovery_from_copy
 from pvefleet.features.guests.ha_recoveries import overwritten_guests
-from pvefleet.features.guests.placement.volume_fit import recovery_from_copy
 from pvefleet.features.guests.rescue import RescuedGuest, Stage, moved_guests, start_command
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.advice.advice_facts import with_advice_facts

@@ -41,8 +41,10 @@ class Copy:
         of_earlier_guest: the *problem* is that the copy belongs to an earlier guest with the same VMID.
         attached_as: for the guest's own old disks, the option and the volume ID under which each of the *volumes* is
             attached when the guest starts from them.
-        reattached: if a restore has put a disk on another storage since, each option that must get its old volume
-            back, with its present and its old volume ID.
+        reattached: each option that gets another volume then, with its present and that volume ID. A restore may have
+            put the disk on another storage.
+        duplicates: for each old volume that no snapshot can save, its ID and that of the duplicate which is among the
+            *volumes* in its place. The *problem* is NOT_DUPLICATED until all of them exist.
     """
 
     problem: str = ""
@@ -62,6 +64,7 @@ class Copy:
     of_earlier_guest: bool = False
     attached_as: tuple[tuple[str, str], ...] = ()
     reattached: tuple[tuple[str, str, str], ...] = ()
+    duplicates: tuple[tuple[str, str], ...] = ()
 
     @property
     def has_own_writes(self) -> bool:
@@ -93,6 +96,7 @@ _NOUNS = {
 }
 
 NOT_MATCHED = "the old disks cannot be matched with the guest's present disks"
+NOT_DUPLICATED = "their storage has no snapshots, so the old disks must be duplicated first"
 NO_REPLICA = Copy("no replica of the guest's disks")
 
 

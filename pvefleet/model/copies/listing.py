@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
+from itertools import islice
 
 from parsers.storage_cfg import Storage
 from pvefleet.core.storage.types import Backend, backend_of, is_local_zfs
@@ -15,7 +16,7 @@ from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.copies.copy import NOT_MATCHED, Copy, CopyKind, best_copy
+from pvefleet.model.copies.copy import NOT_DUPLICATED, NOT_MATCHED, Copy, CopyKind, best_copy
 from pvefleet.model.copies.old_volumes import has_volume, old_volumes
 from pvefleet.model.copies.zfs import MAX_COUNTER, LocalDisk, copies_in_pool
 from pvefleet.model.guests import owed
@@ -23,10 +24,11 @@ from pvefleet.model.guests.identity import creation_time
 from pvefleet.model.maybe import Maybe
 from pvefleet.model.replicas.target_only import may_have_run_on, pool_of, target_only_data
 from pvefleet.model.replicas.unsalvaged import job_to
-from pvefleet.model.replicas.volumes import dataset_of, disk_volumes, local_disks
+from pvefleet.model.replicas.volumes import dataset_of, disk_volumes, local_disks, refers_to
 
 COPY_READS = (GUEST_CONFIGS, REPLICATION, REPLICATION_CONFIG, ZFS, LOCAL_VOLUMES, OWED_STARTS)
 _SALVAGED = re.compile(r"salvage-(?P<number>[0-9]+)-vm-(?P<vmid>[0-9]+)-disk-")
+_OWN_NAME = re.compile(r"(?:salvage-[0-9]+-)?(vm|subvol)-[0-9]+-[^/]+?(?=(?:\.(?:raw|qcow2|vmdk|subvol))?$)")
 _SALVAGE_PREFIX = re.compile(r":salvage-[0-9]+-")
 
 
@@ -37,6 +39,8 @@ class _Disks:
     disks: tuple[LocalDisk, ...]
     others: Mapping[str, str]
     """The volume ID of each local disk that is not on ZFS, by option."""
+    is_former: bool = False
+    """These are the volumes from before a restore has put the disks on another storage."""
 
     @property
     def volumes(self) -> dict[str, str]:
@@ -88,6 +92,12 @@ def best_replica(cluster: Cluster, vmid: int, *, except_on: str) -> Copy | None:
     return best_copy(copy for copy in spare_copies(cluster, vmid) if copy.is_like_replica and copy.node != except_on)
 
 
+def copy_to_duplicate(cluster: Cluster, vmid: int) -> Copy | None:
+    """Return the old disks that would be the guest's best copy if their duplicates existed."""
+    candidates = (copy for copy in spare_copies(cluster, vmid) if copy.problem in ("", NOT_DUPLICATED))
+    return next((copy for copy in islice(candidates, 1) if copy.problem), None)
+
+
 def backup_copy(point: RestorePoint) -> Copy:
     """Return a backup as a copy."""
     problem = "" if point.is_usable else "its key is missing, or it has failed its verification"
@@ -96,14 +106,18 @@ def backup_copy(point: RestorePoint) -> Copy:
 
 def _on_node(cluster: Cluster, guest: _Disks, node: str, departure: owed.Departure | None) -> list[Copy]:
     copies, storages = _copies_of(cluster, guest, node, departure), cluster.replication.storages.value
-    if departure is None or not departure.has_moved(guest.volumes):
-        return copies
-    volumes = {key: departure.disks.get(key, volume) for key, volume in guest.volumes.items()}
-    as_before = _copies_of(cluster, _disks_of(guest.vmid, guest.created, volumes, storages), node, departure)
-    changes = tuple((key, now, volumes[key]) for key, now in guest.volumes.items() if now != volumes[key])
-    old = [replace(copy, reattached=changes) for copy in as_before if copy.has_own_writes]
-    listed = {volume for copy in old for volume in copy.volumes}
-    return [*old, *(copy for copy in copies if listed.isdisjoint(copy.volumes))]
+    if departure and departure.has_moved(guest.volumes):
+        volumes = {key: departure.disks.get(key, volume) for key, volume in guest.volumes.items()}
+        former = replace(_disks_of(guest.vmid, guest.created, volumes, storages), is_former=True)
+        old = [copy for copy in _copies_of(cluster, former, node, departure) if copy.has_own_writes]
+        listed = {volume for copy in old for volume in copy.volumes}
+        copies = [*old, *(copy for copy in copies if listed.isdisjoint(copy.volumes))]
+    return [_with_reattached(copy, guest.volumes) if copy.attached_as else copy for copy in copies]
+
+
+def _with_reattached(copy: Copy, present: Mapping[str, str]) -> Copy:
+    changes = ((key, present[key], volume) for key, volume in copy.attached_as if volume != present[key])
+    return replace(copy, reattached=tuple(changes))
 
 
 def _copies_of(cluster: Cluster, guest: _Disks, node: str, departure: owed.Departure | None) -> list[Copy]:
@@ -116,7 +130,8 @@ def _copies_of(cluster: Cluster, guest: _Disks, node: str, departure: owed.Depar
     # An unfinished failover dates the disks that it has saved one second later.
     if first and second and abs((first.time or 0) - (second.time or 0)) <= 1:
         volumes, attached = first.volumes + second.volumes, first.attached_as + second.attached_as
-        found.append(replace(min(first, second, key=lambda copy: copy.rank), volumes=volumes, attached_as=attached))
+        newer = min(first, second, key=lambda copy: copy.rank)
+        found.append(replace(newer, volumes=volumes, attached_as=attached, duplicates=second.duplicates))
         on_zfs.remove(first)
         others.remove(second)
     zfs_keys, not_on_zfs = [disk.key for disk in guest.disks], f"disk {', '.join(guest.others)} is not on ZFS"
@@ -132,7 +147,7 @@ def _on_zfs(cluster: Cluster, guest: _Disks, node: str, departure: owed.Departur
     if pool is None:
         return
     for copy in copies_in_pool(guest, pool, now=view.clock, may_have_run=may_have_run, departure=departure):
-        if not copy.volumes or (node == owner and copy.kind is not CopyKind.SALVAGED):
+        if not copy.volumes or (node == owner and copy.kind is not CopyKind.SALVAGED and not guest.is_former):
             continue
         if copy.kind is CopyKind.REPLICA:
             data = target_only_data(cluster, job.id if job else f"{guest.vmid}-0", source=owner, target=node)
@@ -150,8 +165,19 @@ def _beside_zfs(cluster: Cluster, guest: _Disks, node: str, departure: owed.Depa
         for name in sorted(cluster.node(node).volumes_on(storage).or_else(())):
             if (match := _SALVAGED.match(name)) and int(match["vmid"]) == guest.vmid:
                 salvaged.setdefault(int(match["number"]), []).append(f"{storage}:{name}")
-    in_place = [volume for volume in (*old.to_salvage, *old.kept) if volume.partition(":")[0] in used]
+    left = (*old.to_salvage, *old.kept)
+    if departure and node == cluster.reported_owner(guest.vmid):
+        conf = cluster.replication.configs[guest.vmid]
+        left = tuple(
+            name for name in departure.volumes if has_volume(cluster, node, name) and not refers_to(conf, name)
+        )
+    in_place = [volume for volume in left if volume.partition(":")[0] in used]
     failed_at = departure.at if departure else 0
+    if departure and max(salvaged, default=0) >= failed_at > 0:
+        # A salvage does not rename files, which belong to the same copy.
+        files = [volume for volume in departure.disks.values() if "/" in volume and has_volume(cluster, node, volume)]
+        salvaged = {time: [*names, *files] if time >= failed_at else names for time, names in salvaged.items()}
+        in_place = [volume for volume in in_place if volume not in files]
     sets = [(CopyKind.SALVAGED, number, salvaged[number]) for number in sorted(salvaged, reverse=True)]
     if in_place:
         # Once the old disks are salvaged, a volume with an old name comes from a new transfer.
@@ -168,14 +194,22 @@ def _beside_zfs(cluster: Cluster, guest: _Disks, node: str, departure: owed.Depa
             yield replace(copy, problem="no record shows which disks of the guest these are")
         elif missing or wanted is None:
             yield replace(copy, problem=NOT_MATCHED)
-        elif not all(_is_thin(cluster, volume) for volume in volumes):
-            yield replace(copy, problem="only disks on ZFS or LVM-thin can be saved in a snapshot")
         else:
-            yield replace(
-                copy, volumes=tuple(names[volume] for volume in wanted), attached_as=tuple(guest.others.items())
-            )
+            sources = dict(zip(guest.others, (names[volume] for volume in wanted), strict=True))
+            yield _startable(cluster, guest, copy, sources, failed_at)
 
 
-def _is_thin(cluster: Cluster, volume: str) -> bool:
-    storage = cluster.storages.value.get(volume.partition(":")[0])
-    return storage is not None and backend_of(storage) is Backend.LVM_THIN
+def _startable(cluster: Cluster, guest: _Disks, copy: Copy, sources: Mapping[str, str], failed_at: int) -> Copy:
+    """Return a complete *copy* with the volumes of its options. Only LVM-thin can save a volume in a snapshot."""
+    storages, duplicates = cluster.storages.value, {}
+    for key, source in sources.items():
+        if backend_of(storages[source.partition(":")[0]]) is not Backend.LVM_THIN:
+            duplicates[key] = _OWN_NAME.sub(rf"\1-{guest.vmid}-disk-{failed_at}-{key}", source)
+    is_ready = all(has_volume(cluster, copy.node, volume) for volume in duplicates.values())
+    return replace(
+        copy,
+        problem="" if is_ready else NOT_DUPLICATED,
+        volumes=tuple({**sources, **duplicates}.values()) if is_ready else copy.volumes,
+        attached_as=tuple({**guest.others, **duplicates}.items()),
+        duplicates=tuple((sources[key], volume) for key, volume in duplicates.items()),
+    )

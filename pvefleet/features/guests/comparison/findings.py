@@ -19,6 +19,7 @@ from pvefleet.features.guests.comparison.advice import fix_for
 from pvefleet.features.guests.comparison.compare import compare_with_config
 from pvefleet.features.guests.comparison.model import Comparison, Difference, Doubt
 from pvefleet.features.guests.comparison.staleness import recent_rebuild
+from pvefleet.features.guests.copy_advice import recovery_from_copy
 from pvefleet.features.guests.findings import guest_findings
 from pvefleet.features.reporting.fields import cluster_name
 from pvefleet.model.cluster import Cluster
@@ -49,13 +50,15 @@ def data_finding(cluster: Cluster, comparison: Comparison, vmid: int) -> Finding
     found = [discrepancy for discrepancy in comparison.of(vmid) if discrepancy.volume]
     if not found:
         return None
-    if vmid in cluster.guests_by_vmid:
+    fix = fix_for(cluster, comparison, vmid)
+    if guest := cluster.guests_by_vmid.get(vmid):
+        fix = recovery_from_copy(cluster, guest) or fix
         kind, message = UNEXPLAINED_DISKS, f"the configuration of guest {vmid} does not match its disks"
     else:
         data = "backups" if found[0].kind is Difference.ONLY_BACKUPS else "volumes"
         kind, message = DATA_WITHOUT_CONFIG, f"guest {vmid} has {data}, but no configuration"
     evidence = [discrepancy.description for discrepancy in found]
-    return kind.finding(str(vmid), message, evidence, affected=(vmid,)).with_advice(fix_for(cluster, comparison, vmid))
+    return kind.finding(str(vmid), message, evidence, affected=(vmid,)).with_advice(fix)
 
 
 def doubt_findings(doubts: Iterable[Doubt]) -> Iterator[Finding]:

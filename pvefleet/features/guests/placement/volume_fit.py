@@ -11,12 +11,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from shlex import join
 
-from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import listed, span
+from pvefleet.core.formatting import listed
 from pvefleet.core.storage.naming import copied_name
 from pvefleet.core.storage.types import Backend, backend_of, is_local
 from pvefleet.core.task_call import TaskCall
+from pvefleet.features.guests.copy_advice import move_command, recovery_from_copy
 from pvefleet.features.guests.needs import effective_options
 from pvefleet.features.guests.placement.fit import Need, Obstacle
 from pvefleet.features.guests.placement.storage_fit import node_storages
@@ -26,10 +27,8 @@ from pvefleet.features.guests.volume_snapshots import is_snapshot_listed
 from pvefleet.features.guests.volume_users import search_command, snapshot_is_unreferenced, volume_is_stale_copy
 from pvefleet.model.advice.deletion import Deletion
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.copies.copy import Copy, best_copy, is_dataset
-from pvefleet.model.copies.listing import guest_copies
-from pvefleet.model.copies.old_volumes import has_volume, volume_name
-from pvefleet.model.guests.guest import CONFIG_DIRECTORIES, Guest, GuestState
+from pvefleet.model.copies.old_volumes import has_volume
+from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.replicas.jobs import JobPlace
 from pvefleet.model.replicas.target_only import pool_of, replicated_datasets
 from pvefleet.model.replicas.volumes import dataset_of, first_volume, is_volume
@@ -39,7 +38,6 @@ from pvefleet.model.verdict import MET, Verdict, unmet
 _DISK = re.compile(r"[^/:]+:(?:.*/)?(?:vm|base|subvol|basevol)-[0-9]+-(?!cloudinit)[^/]+")
 _BASE = re.compile(r"([^:]+:base(?:vol)?-([0-9]+)-[^/]+)/")
 _CLOUD_INIT_VOLUME = re.compile(r"[^/:]+:(?:vm-[0-9]+-cloudinit(?:\.\w+)?|[0-9]+/vm-[0-9]+-cloudinit\.\w+)")
-_RECENT_COPY_SECONDS = 86400
 
 
 def attached_disks(guest: Guest) -> dict[str, str]:
@@ -211,56 +209,6 @@ def _missing_volume(cluster: Cluster, guest: Guest, key: str, volume: str) -> Ob
     return Obstacle(why, Need.VOLUME, fix=(native_step(text, f"pvesm list {storage}", node=guest.node), backups))
 
 
-def recovery_from_copy(cluster: Cluster, guest: Guest) -> Fix:
-    """Return the steps that give a guest without disks its best copy; none if it has its disks or no usable copy."""
-    copies = guest_copies(cluster, guest.vmid)
-    best = best_copy(copy for copy in copies[1:] if not copy.reattached)
-    if best is None or best.time is None or not copies[0].missing:
-        return ()
-    age, compare = cluster.replication.clock - best.time, TaskCall("guest.backups", guest.vmid)
-    origin = remark(f"The guest's disks are missing on {guest.node}, and {best.noun} is {span(max(0.0, age))} old")
-    if best.node != guest.node and best.is_like_replica:
-        use = pvefleet_step(
-            "Start the guest from it", TaskCall("guest.switchover --guests", guest.vmid, "--to", best.node)
-        )
-    elif best.attached_as and (best.is_like_replica or _can_attach_by_hand(cluster, guest, best)):
-        commands, moves = list(_attach_commands(cluster, best)), best.node != guest.node
-        commands += [_move_command(cluster, guest, best.node)] if moves else []
-        text = f"Save it in a snapshot, rename it{', and move the guest there' if moves else ''}, on {best.node}"
-        use = native_step(text, " && ".join(map(join, commands)), node=best.node)
-    else:
-        return ()
-    if age > _RECENT_COPY_SECONDS:
-        return origin, manual_step("Check whether a backup is newer"), pvefleet_step("List them", compare), use
-    return origin, use, pvefleet_step("", compare, condition="To list all copies and backups")
-
-
-def _can_attach_by_hand(cluster: Cluster, guest: Guest, copy: Copy) -> bool:
-    """Check that neither node has one of the disks. A move would reverse a job, which could overwrite a replica."""
-    nodes = (copy.node, guest.node)
-    is_free = all(has_volume(cluster, node, disk) is False for node in nodes for _, disk in copy.attached_as)
-    return is_free and (copy.node == guest.node or not cluster.replication.jobs_of(guest.vmid))
-
-
-def _move_command(cluster: Cluster, guest: Guest, node: str) -> tuple[str, ...]:
-    names, directory = cluster.names, CONFIG_DIRECTORIES[guest.type]
-    old, new = (f"/etc/pve/nodes/{names.in_cluster(name)}/{directory}/" for name in (guest.node, node))
-    return "mv", "-n", f"{old}{guest.vmid}.conf", new
-
-
-def _attach_commands(cluster: Cluster, copy: Copy) -> Iterator[tuple[str, ...]]:
-    """Yield the commands that save salvaged volumes, and rename them. The names are those that a failover uses."""
-    storages = cluster.storages.value
-    for (_, disk), source in zip(copy.attached_as, copy.volumes, strict=True):
-        if is_dataset(source):
-            yield "zfs", "snapshot", f"{source}@salvage-{copy.time}"
-            yield "zfs", "rename", source, dataset_of(disk, storages)
-        else:
-            group, name = f"/dev/{storages[disk.partition(':')[0]].get('vgname')}", volume_name(disk)
-            yield "lvrename", f"{group}/{volume_name(source)}", f"{group}/{name}"
-            yield "lvcreate", "-s", "-n", f"salvage-{(copy.time or 0) + 1}-{name}", f"{group}/{name}"
-
-
 def _return_to(cluster: Cluster, guest: Guest, node: str) -> Fix:
     """Return the steps that bring the configuration to the *node* that has the disks."""
     vmid, condition = guest.vmid, f"If the guest last ran on {node}"
@@ -269,7 +217,7 @@ def _return_to(cluster: Cluster, guest: Guest, node: str) -> Fix:
         command = TaskCall("guest.switchover --guests", vmid, "--to", node)
         return (pvefleet_step(f"Recover the guest from its replica on {node}", command),)
     text = f"move its configuration back, on {node}"
-    move = native_step(text, join(_move_command(cluster, guest, node)), node=node, condition=condition)
+    move = native_step(text, move_command(cluster, guest, node), node=node, condition=condition)
     start = pvefleet_step("Then start the guest", TaskCall("guest.start", vmid))
     if not guest.ha_managed.is_yes:
         return move, start

@@ -9,7 +9,7 @@ from dataclasses import replace
 from itertools import count
 
 from parsers.guest_conf import GuestConf
-from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
+from pvefleet.core.advice import Fix, NextStep, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.guest_restore import (
     BACKUP_JOB_PAUSED,
@@ -29,6 +29,7 @@ from pvefleet.features.guests.comparison.compare import compare_with_config
 from pvefleet.features.guests.comparison.disks import missing_disks
 from pvefleet.features.guests.comparison.findings import data_finding, doubt_findings
 from pvefleet.features.guests.comparison.staleness import awaits_verification, is_from_rebuild, recent_rebuild
+from pvefleet.features.guests.copy_advice import duplicate_step, recovery_from_copy
 from pvefleet.features.guests.needs import needs_from_config
 from pvefleet.features.guests.sources.archive_configs import DiskContent
 from pvefleet.features.guests.steps.gates import format_vmids, known_pool
@@ -39,7 +40,7 @@ from pvefleet.features.recovery.sources.node_restore import HELD_VOLUMES
 from pvefleet.features.snapshots.external_tools import SENDERS, tool_of_snapshot
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
-from pvefleet.model.copies.copy import Copy, best_copy
+from pvefleet.model.copies.copy import NOT_DUPLICATED, Copy, best_copy
 from pvefleet.model.copies.listing import spare_copies
 from pvefleet.model.guests.guest import TYPE_LABELS, Guest
 from pvefleet.model.guests.identity import guest_uid
@@ -410,12 +411,19 @@ def newer_replica_finding(cluster: Cluster, backup: ChosenBackup, guest: Guest |
     message = f"{noun} of guest {backup.vmid} on {copy.node} is {lead} newer than the backup"
     if guest is None:
         return REPLICA_IS_NEWER.finding(subject, message, fix=_COPY_REPLICA_FIX, node=copy.node, lost="")
-    if copy.problem or not (guest.owner_down or copy.is_like_replica):
-        problem = copy.problem or "only a failover from a node that is down can attach these disks"
-        fix: Fix = (manual_step(f"Restore the backup. The newer disks are kept on {copy.node}, so copy what you need"),)
-        return REPLICA_IS_NEWER.finding(subject, f"{message}, but cannot be started", [problem], fix=fix)
-    fix = _FAILOVER_FIX if guest.owner_down else ()
+    fix: Fix = _FAILOVER_FIX if guest.owner_down else ()
+    if copy.problem == NOT_DUPLICATED:
+        fix = (duplicate_step(cluster, backup.vmid, copy),)
+    elif not (copy.problem or guest.owner_down or copy.is_like_replica):
+        fix = recovery_from_copy(cluster, guest) or (_restore_beside(copy),)
+    elif copy.problem:
+        message += ", but cannot be started"
+        return REPLICA_IS_NEWER.finding(subject, message, [copy.problem], fix=(_restore_beside(copy),))
     return REPLICA_IS_NEWER.finding(subject, message, fix=fix, node=copy.node, lost=guest.node)
+
+
+def _restore_beside(copy: Copy) -> NextStep:
+    return manual_step(f"Restore the backup. The newer disks are kept on {copy.node}, so copy what you need")
 
 
 def _unconfigured_replicas(cluster: Cluster, vmid: int) -> Iterator[Copy]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import subprocess
 import sys
 from dataclasses import replace
 from functools import partial
@@ -191,6 +192,18 @@ def ceph(call: Call) -> str:
     if code:
         raise CommandError(error, code)
     return output
+
+
+def sed(call: Call) -> str | None:
+    """Edit a guest's configuration with the real program."""
+    match = re.fullmatch(r"/etc/pve/nodes/(\w+)/[\w-]+/(\d+)\.conf", call.argv[-1])
+    if match is None or call.argv[1] != "-i":
+        return None
+    place, confs = call.world.place(int(match[2])), call.world.shared.confs
+    if place[0] != match[1]:
+        raise CommandError(f"sed: can't read {match[0]}: No such file or directory", 2)
+    confs[place] = subprocess.check_output(("sed", *call.argv[2:-1]), input=confs[place], text=True)
+    return ""
 
 
 def mv(call: Call) -> str | None:

@@ -70,6 +70,7 @@ _DIRECT_ONLY: dict[str, Program] = {
     "/bin/sh": host.sh,
     "cp": host.cp,
     "mv": host.mv,
+    "sed": host.sed,
     "dpkg": apt.dpkg,
     "timeout": power.timeout,
 }

@@ -125,14 +125,14 @@ class Storages:
         """List the ZFS storages that hold a volume on any node, and the local storages of ``storage_contents``."""
         status, datasets, _ = self.answer(node.name, "zfs-datasets")
         names, text = re.findall(r"^[^\t]+", datasets, re.MULTILINE), "\n@probe 0 script\n"
-        for storage, pool in re.findall(r"^zfspool: (\S+)\n\tpool (\S+)", self.storage_cfg, re.MULTILINE):
+        for storage, pool in re.findall(r"^zfspool: (\S+)\n(?:\t.*\n)*?\tpool (\S+)", self.storage_cfg, re.MULTILINE):
             if any(name.startswith(f"{pool}/") for volumes in self.pools.volumes.values() for name in volumes):
                 listed = [name for name in names if pool in (name, name.rpartition("/")[0])]
                 text += "\n".join(listed) + f"\n@probe {status or int(not listed)} storage-{storage}\n"
         for (storage, kind), volumes in self.storage_contents.get(node.name, {}).items():
-            if kind in ("dir", "lvmthin"):
+            if kind in ("dir", "lvmthin") or (kind == "lvm" and storage != "san"):
                 found = volumes or ()
-                text += lvs_report({"lv_name": name} for name in found) if kind == "lvmthin" else "\n".join(found)
+                text += "\n".join(found) if kind == "dir" else lvs_report({"lv_name": name} for name in found)
                 text += f"\n@probe {124 if volumes is None else 0} storage-{storage}\n"
         return 0, text, ""
 
