@@ -10,11 +10,11 @@ from functools import cache
 from pkgutil import get_data, resolve_name
 
 from pvefleet.facts.runs.storage import PLAN_SECTIONS
-from pvefleet.facts.section import Reads
+from pvefleet.facts.section import Section
 
 
 @cache
-def first_poll(procedure: str) -> Reads:
+def first_poll(procedure: str) -> frozenset[Section]:
     """Return the sections that a typical plan of the procedure with this name asks for."""
     table = tomllib.loads((get_data(__name__, "first_polls.toml") or b"").decode())
     names = table["procedures"].get(procedure, "").split()

@@ -9,8 +9,12 @@ import json
 from collections.abc import Callable, Sequence
 
 from pvefleet.core.finding import Finding
+from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.section import Section
+from pvefleet.features.diagnosis.sources.block_devices import BLOCK_DEVICES
+from pvefleet.features.diagnosis.sources.mounts import MOUNTS
 from pvefleet.features.status.check import check_report
 from pvefleet.features.status.host_health_checks import DISK_CHECKS
 from tests.support.in_memory.world import World
@@ -65,7 +69,13 @@ def host_with_disks() -> World:
 
 def disk_findings(world: World, *more: Section) -> Sequence[Finding]:
     """Return the findings of ``cluster.check --only DSK``."""
-    sections = {section for health_check in DISK_CHECKS for section in (*health_check.reads, *health_check.optional)}
+    sections = {
+        REPLICATION,
+        GUEST_CONFIGS,
+        MOUNTS,
+        BLOCK_DEVICES,
+        *(section for health_check in DISK_CHECKS for section in health_check.reads),
+    }
     return check_report(world.facts(GUESTS, *sections, *more), only=("DSK",)).findings
 
 

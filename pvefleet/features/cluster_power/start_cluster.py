@@ -23,10 +23,7 @@ from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.reports.runs import Details, GuestMove
 from pvefleet.engine.steps import ActionStep, Step, VerificationStep
-from pvefleet.facts.guests.marks import GUEST_MARKS
-from pvefleet.facts.guests.replication import REPLICATION_CONFIG
-from pvefleet.facts.runs.detached import TASKS
-from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN, StartState
+from pvefleet.facts.runs.last_shutdown import StartState
 from pvefleet.facts.section import STANDBYS
 from pvefleet.features.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
 from pvefleet.features.cluster_power.startup_order import (
@@ -56,12 +53,8 @@ from pvefleet.model.cluster_health import is_pmxcfs_writable
 from pvefleet.model.guests import owed
 from pvefleet.model.guests.guest import GuestState
 from pvefleet.model.guests.ownership import unanimous_owners
-from pvefleet.model.replicas import unsalvaged
 from pvefleet.model.runs.last_shutdown import marked_shutdown
 
-READS = (
-    owed.READS | unsalvaged.READS | ceph_steps.RECOVERY_READS | {GUEST_MARKS, TASKS, LAST_SHUTDOWN, REPLICATION_CONFIG}
-)
 _HA_START_TIMEOUT = 600.0
 _CEPH_TIMEOUT = 900.0
 _UNLOCK_TIMEOUT = 30.0

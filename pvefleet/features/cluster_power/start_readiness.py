@@ -6,11 +6,12 @@ from collections.abc import Iterable
 from functools import partial
 
 from pvefleet.core.task_traits import traits_of
+from pvefleet.engine.first_polls import first_poll
 from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.facts.guests.room import STORAGES
 from pvefleet.facts.storage.separate_storages import SEPARATE_STORAGES
-from pvefleet.features.cluster_power import cluster_checks, start_cluster
+from pvefleet.features.cluster_power import cluster_checks
 from pvefleet.features.cluster_power.start_cluster import StartCluster
 from pvefleet.features.cluster_power.startup_order import with_provider_levels
 from pvefleet.features.guest_power import was_running
@@ -20,7 +21,7 @@ from pvefleet.features.maintenance import ceph_steps
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.verdict import MET, Verdict, first_unmet, unmet
 
-READS = start_cluster.READS | {STORAGES, SEPARATE_STORAGES, *was_running.SECTIONS}
+READS = first_poll(StartCluster.name) | ceph_steps.RECOVERY_READS | {STORAGES, SEPARATE_STORAGES, *was_running.SECTIONS}
 
 
 def is_ready(cluster: Cluster, start: StartCluster) -> Verdict:

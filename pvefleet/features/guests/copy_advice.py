@@ -117,7 +117,7 @@ def _duplicate_commands(storages: Mapping[str, Storage], source: str, volume: st
     # Unlike cp, this includes the snapshots and the base that an image refers to.
     convert = f"qemu-img convert -p -t writeback -f {disk_format} -O {disk_format} {old} {partial}"
     if backend_of(storage) is Backend.LVM:
-        size, name = f"$(blockdev --getsize64 {old})b", quote(f"{volume_name(volume)}.part")
+        size, name = f'"$(blockdev --getsize64 {old})b"', quote(f"{volume_name(volume)}.part")
         create = f"{{ [ -e {partial} ] || lvcreate -y -L {size} -n {name} {quote(storage.get('vgname') or '')}; }}"
         return f"lvchange -ay {old}", create, convert, f"lvrename {partial} {new}"
     if backend_of(storage) is Backend.BTRFS and disk_format in ("raw", "subvol"):

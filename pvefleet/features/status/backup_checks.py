@@ -16,7 +16,6 @@ from pvefleet.core.objectives import GuestObjectives
 from pvefleet.facts.backup.backups import BACKUP_LIST
 from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupJob
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.features.guests.backup.backups import (
     BackupState,
@@ -52,9 +51,7 @@ def backup_checks(objectives: GuestObjectives, is_waived: IsWaived) -> tuple[Hea
     """Return the checks of backups and snapshots."""
     checks = _Checks(objectives, is_waived)
     return (
-        HealthCheck(
-            checks.job_findings, reads=(GUEST_CONFIGS, BACKUP_JOBS, BACKUP_TASKS), optional=(GUESTS,), area="BKP"
-        ),
+        HealthCheck(checks.job_findings, reads=(GUEST_CONFIGS, BACKUP_JOBS, BACKUP_TASKS), area="BKP"),
         HealthCheck(checks.age_findings, reads=(GUEST_CONFIGS, BACKUP_JOBS, BACKUP_LIST), area="BKP"),
         HealthCheck(checks.disk_findings, reads=(GUEST_CONFIGS, BACKUP_JOBS, REPLICATION), area="BKP"),
         HealthCheck(unexported_key_findings, reads=(BACKUP_KEYS,), area="BKP"),

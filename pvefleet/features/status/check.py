@@ -16,20 +16,16 @@ from pvefleet.core.findings.replication import NOT_REPLICATED
 from pvefleet.core.objectives import NO_OBJECTIVES, GuestObjectives
 from pvefleet.core.subject import normalize_subject
 from pvefleet.core.task_call import TaskCall
-from pvefleet.facts.backup.backups import BACKUP_LIST
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.held import HELD_GUESTS
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION
-from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.host.health import HEALTH
-from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.ceph import CEPH
 from pvefleet.features.certificates.checks import certificate_findings
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES
+from pvefleet.features.diagnosis.sources.block_devices import BLOCK_DEVICES
 from pvefleet.features.guests.comparison.findings import unexplained_data_findings
 from pvefleet.features.guests.findings import guest_findings
 from pvefleet.features.guests.placement.transfer_fit import transfer_network_findings
@@ -63,17 +59,13 @@ def all_checks(
     is_waived: IsWaived = lambda _code, _vmid: False,
 ) -> tuple[HealthCheck, ...]:
     """Return the checks of ``cluster.check`` in report order; see :func:`check_report` for the objectives."""
-    guests = (GUESTS, GUEST_CONFIGS, HA, REPLICATION)
     return (
-        HealthCheck(
-            lambda cluster: status_findings(cluster, cluster.membership, rpo_seconds=rpo_seconds),
-            optional=(*STATUS_SECTIONS, GUEST_CONFIGS),
-        ),
+        HealthCheck(lambda cluster: status_findings(cluster, cluster.membership, rpo_seconds=rpo_seconds)),
         HealthCheck(release_findings),
-        HealthCheck(_guest_findings, optional=guests),
-        HealthCheck(best_practice_findings, optional=(*guests, ROOM)),
-        HealthCheck(ceph_health.noout_findings, optional=(CEPH,)),
-        HealthCheck(ceph_faults.fault_findings, optional=(CEPH,)),
+        HealthCheck(_guest_findings),
+        HealthCheck(best_practice_findings),
+        HealthCheck(ceph_health.noout_findings),
+        HealthCheck(ceph_faults.fault_findings),
         *host_health_checks.NETWORK_CHECKS,
         HealthCheck(_transfer_network_findings, reads=(TRANSFER_NETWORKS,)),
         *host_health_checks.STORAGE_CHECKS,
@@ -82,22 +74,18 @@ def all_checks(
         *power_loss_checks.CHECKS,
         *alert_checks.CHECKS,
         *backup_checks(objectives, is_waived),
-        HealthCheck(
-            unexplained_data_findings,
-            reads=(GUEST_VOLUMES, GUEST_CONFIGS, REPLICATION),
-            optional=(GUESTS, HELD_GUESTS, REBUILD, BACKUP_LIST),
-            area="DAT",
-        ),
+        HealthCheck(unexplained_data_findings, reads=(GUEST_VOLUMES, GUEST_CONFIGS, REPLICATION), area="DAT"),
         HealthCheck(lambda cluster: other_site_findings(cluster) if cluster.standbys else ()),
-        HealthCheck(topology_findings, optional=(PREFLIGHT, GUEST_CONFIGS)),
-        HealthCheck(health_findings, optional=(HEALTH, HA)),
-        HealthCheck(certificate_findings, optional=(CERTIFICATES,)),
+        HealthCheck(topology_findings),
+        HealthCheck(health_findings),
+        HealthCheck(certificate_findings),
     )
 
 
 def checked_sections() -> frozenset[Section]:
     """Return every section that some check reads."""
-    return frozenset(section for check in all_checks() for section in (*check.reads, *check.optional))
+    details = (BLOCK_DEVICES, CEPH, CERTIFICATES, HEALTH, PREFLIGHT, REBUILD)
+    return frozenset((*STATUS_SECTIONS, *details, *(section for check in all_checks() for section in check.reads)))
 
 
 def check_report(

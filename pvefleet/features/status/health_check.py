@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from pvefleet.core.finding import Finding
-from pvefleet.facts.section import ParsedSection, Section
+from pvefleet.facts.section import ParsedSection
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.unread_sources import findings_until_unread
 
@@ -18,15 +18,13 @@ class HealthCheck:
 
     Attributes:
         find: yields the findings. If it needs an unread source, that becomes a finding.
-        reads: the sections that *find* needs.
-        optional: the sections that *find* uses if they are present.
+        reads: the sections without which *find* does not run. It may use any other section of ``cluster.check``.
         area: the first three letters of its finding codes. ``--only AREA`` then keeps the failures of the sources in
             *reads*, so that the area is not reported as OK without them.
     """
 
     find: Callable[[Cluster], Iterable[Finding]]
     reads: tuple[ParsedSection[Any], ...] = ()
-    optional: tuple[Section, ...] = ()
     area: str = ""
 
     def run(self, cluster: Cluster) -> Iterable[Finding]:

@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.host.firewall import FIREWALL
 from pvefleet.facts.host.network import NETWORK
 from pvefleet.facts.host.usage import ROOT_DISK
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
-from pvefleet.features.diagnosis.host_health import guests_at_risk
 from pvefleet.features.diagnosis.host_health.disk_space import log_disk_findings
 from pvefleet.features.diagnosis.host_health.disks import disk_findings
 from pvefleet.features.diagnosis.host_health.firewall import firewall_findings
-from pvefleet.features.diagnosis.host_health.guests_at_risk import SECTIONS
 from pvefleet.features.diagnosis.host_health.hung_mounts import offline_storage_findings, suspected_storage_findings
 from pvefleet.features.diagnosis.host_health.kernel_log import kernel_log_findings
 from pvefleet.features.diagnosis.host_health.network import network_findings
@@ -35,33 +31,32 @@ from pvefleet.features.diagnosis.sources.silent_tasks import SILENT_TASKS
 from pvefleet.features.status.health_check import HealthCheck
 
 NETWORK_CHECKS = (
-    HealthCheck(network_findings, reads=(NETWORK,), optional=(GUESTS, GUEST_CONFIGS), area="NET"),
-    HealthCheck(firewall_findings, reads=(NETWORK, FIREWALL), optional=(GUESTS,), area="NET"),
+    HealthCheck(network_findings, reads=(NETWORK,), area="NET"),
+    HealthCheck(firewall_findings, reads=(NETWORK, FIREWALL), area="NET"),
 )
 """The checks of each node's network and firewall."""
 
 STORAGE_CHECKS = (
     HealthCheck(offline_storage_findings, reads=(ROOM,)),
-    HealthCheck(suspected_storage_findings, reads=(ROOT_DISK, MOUNTS), optional=(ROOM,), area="STO"),
-    HealthCheck(log_disk_findings, reads=(LOG_DISK,), optional=(ROOT_DISK,), area="STO"),
+    HealthCheck(suspected_storage_findings, reads=(ROOT_DISK, MOUNTS), area="STO"),
+    HealthCheck(log_disk_findings, reads=(LOG_DISK,), area="STO"),
 )
 """Checks for offline storages and a full /var/log. ``cluster.status`` reports the other full disks."""
 
-_GUESTS = (GUESTS, *guests_at_risk.SECTIONS)
 
 KERNEL_CHECKS = (
-    HealthCheck(kernel_log_findings, reads=(KERNEL_LOG,), optional=(*_GUESTS, NETWORK), area="KRN"),
-    HealthCheck(pressure_findings, reads=(PRESSURE,), optional=_GUESTS, area="KRN"),
-    HealthCheck(stalled_task_findings, reads=(SILENT_TASKS,), optional=(GUESTS,), area="TSK"),
+    HealthCheck(kernel_log_findings, reads=(KERNEL_LOG,), area="KRN"),
+    HealthCheck(pressure_findings, reads=(PRESSURE,), area="KRN"),
+    HealthCheck(stalled_task_findings, reads=(SILENT_TASKS,), area="TSK"),
 )
 """The checks of the kernel log, of memory and I/O pressure, and of stalled tasks."""
 
 DISK_CHECKS = (
     # POOL_STATES is listed so that "--only DSK" reports when the states could not be read.
-    HealthCheck(pool_error_findings, reads=(POOL_STATES, POOL_ERRORS), optional=SECTIONS, area="DSK"),
-    HealthCheck(raid_findings, reads=(RAID_ARRAYS, MAPPED_DEVICES), optional=SECTIONS, area="DSK"),
-    HealthCheck(disk_findings, reads=(DISKS, RAID_ARRAYS), optional=(*SECTIONS, POOL_STATES), area="DSK"),
-    HealthCheck(thin_pool_findings, reads=(MAPPED_DEVICES,), optional=SECTIONS, area="DSK"),
-    HealthCheck(path_findings, reads=(MAPPED_DEVICES, ISCSI_SESSIONS), optional=SECTIONS, area="DSK"),
+    HealthCheck(pool_error_findings, reads=(POOL_STATES, POOL_ERRORS), area="DSK"),
+    HealthCheck(raid_findings, reads=(RAID_ARRAYS, MAPPED_DEVICES), area="DSK"),
+    HealthCheck(disk_findings, reads=(DISKS, RAID_ARRAYS), area="DSK"),
+    HealthCheck(thin_pool_findings, reads=(MAPPED_DEVICES,), area="DSK"),
+    HealthCheck(path_findings, reads=(MAPPED_DEVICES, ISCSI_SESSIONS), area="DSK"),
 )
 """The checks of disks, pools and SAN paths. The state of ZFS pools is part of ``cluster.status``."""

@@ -18,6 +18,7 @@ from pvefleet.core.findings.kind import Kind
 from pvefleet.engine.demands import missing_from, reads_of
 from pvefleet.facts.advice_needs import NEEDS
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.demand import asked_by
 from pvefleet.facts.guests.marks import GUEST_MARKS
 from pvefleet.facts.guests.room import STORAGE_STATES, STORAGES
 from pvefleet.facts.host.neighbors import NEIGHBORS
@@ -136,9 +137,9 @@ def test_a_recording_without_the_new_section_replays_it_as_unknown(
 
 
 @pytest.mark.slow
-def test_every_health_check_runs_with_only_the_sections_that_it_declares() -> None:
-    world = make_storage_world(3)
-    everything = world.facts(*checked_sections())
+def test_a_health_check_with_required_sections_asks_only_for_what_the_daily_check_reads() -> None:
+    everything = make_storage_world(3).facts(*checked_sections())
 
-    for check in all_checks():
-        assert list(check.find(world.facts(*check.reads, *check.optional))) == list(check.find(everything))
+    for check in (check for check in all_checks() if check.reads):
+        asked = asked_by(lambda cluster, check=check: list(check.find(cluster)), everything)
+        assert not {item for item in missing_from(checked_sections(), asked) if isinstance(item, Section)}, check

@@ -1,6 +1,6 @@
 """Which guests of a node have disks on a storage, ZFS pool, volume group, block device or mount?
 
-The answer uses the sections in :data:`SECTIONS`, as far as they were read. Without the guests' configurations or
+The answer uses the mounts and block devices, as far as they were read. Without the guests' configurations or
 storage.cfg, the guests are unknown. Only a node's own guests count, not the replicas that it holds.
 """
 
@@ -17,8 +17,6 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.kind import Kind, PlaceholderValue
 from pvefleet.core.formatting import listed
 from pvefleet.core.storage.types import directory_of, is_local_zfs, type_of
-from pvefleet.facts.guests.configs import GUEST_CONFIGS
-from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.features.diagnosis.sources.block_devices import BLOCK_DEVICES, BlockDevice
 from pvefleet.features.diagnosis.sources.mounts import MOUNTS, Mount, is_below, mount_of
 from pvefleet.features.guests.storages import storages_of
@@ -26,9 +24,6 @@ from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.replicas.volumes import first_volume, is_volume
-
-SECTIONS = (REPLICATION, GUEST_CONFIGS, MOUNTS, BLOCK_DEVICES)
-"""Declare these as ``optional`` in a check. Only :func:`on_block_device` uses BLOCK_DEVICES."""
 
 _MAPPER_NAME = re.compile(r"((?:[^-]|--)+)-(?!-)")
 """Matches the volume group in the device-mapper name of a logical volume, in which LVM doubles each hyphen."""
