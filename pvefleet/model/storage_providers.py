@@ -17,6 +17,7 @@ _ADDRESS_KEY = re.compile(r"(?:net|ipconfig)[0-9]+")
 _STATIC_ADDRESS = re.compile(r"(?:^|,)ip6?=([0-9a-fA-F:.]+)/")
 _MAC_ADDRESS = re.compile(r"=((?:[0-9a-f]{2}:){5}[0-9a-f]{2})(?:,|$)")
 _WITH_PORT = re.compile(r"\[(.+)\](?::[0-9]+)?|([^:]+):[0-9]+")
+_WITHOUT_ONE_SERVER = frozenset({"rbd", "cephfs"})
 _LOOPBACK = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
@@ -106,10 +107,18 @@ def is_replicated_by_nodes(storage: Storage, hosts: HostIndex) -> bool:
 
 
 def _server_provider(storage: Storage, hosts: HostIndex) -> Provider | None:
-    server = storage.get("server") or storage.get("portal")
-    if not server or storage.type == "glusterfs":
+    if storage.type == "glusterfs":
         return None
+    if not (server := storage.get("server") or storage.get("portal")):
+        return None if storage.type in _WITHOUT_ONE_SERVER else _provider_in_options(storage, hosts)
     return _only_node(storage, hosts) if _normalized(server) in _LOOPBACK else hosts.find(server)
+
+
+def _provider_in_options(storage: Storage, hosts: HostIndex) -> Provider | None:
+    """Return the one node or guest whose addresses a plugin's options name. Several servers stand in for each other."""
+    servers = (server for _, value in storage.options for server in re.split("[,; ]+", value))
+    found = {hosts.find(server) for server in servers if Endpoint(_normalized(server), 0).is_ip}
+    return found.pop() if len(found) == 1 else None
 
 
 def _only_node(storage: Storage, hosts: HostIndex) -> Provider | None:

@@ -15,6 +15,7 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.tasks import GUEST_TASKS, GuestTask
 from pvefleet.facts.runs.detached import TASKS
 from pvefleet.facts.section import Reads
+from pvefleet.features.guests.storages import names_used_by
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.runs.detached_tasks import task_on
@@ -22,8 +23,6 @@ from pvefleet.model.runs.detached_tasks import task_on
 _UNIT = re.compile(r"\bsystemctl (?:-\S+ )*(?:(?:try-)?(?:reload-or-)?(?:re)?start|reload|stop) (?:-\S+ )*([\w@.-]+)")
 _STORAGE = re.compile(r"\bstorage '([\w.-]+)'")
 _LOGIN = re.compile(r"\bssh\b|Permission denied \(|[Hh]ost key")
-_DEPENDENCY = re.compile(r"^(?:file=|volume=)?([A-Za-z][\w.-]+):|\bbridge=([^,]+)")
-"""The storage or the bridge in the value of a guest's option."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +67,8 @@ def failing_object(cluster: Cluster, step: Step, reason: str) -> tuple[Failure, 
         tasks = _tasks_with_error(cluster, guest.node, guest.vmid, errors)
         kind = ObjectKind.CONTAINER if guest.type == "lxc" else ObjectKind.VM
         targets = (word for command in commands_of(step) for word in command.argv[1:] if word in names)
-        failure = Failure(kind, str(guest.vmid), tuple(dict.fromkeys((guest.node, *targets))), errors, _uses(guest))
+        nodes = tuple(dict.fromkeys((guest.node, *targets)))
+        failure = Failure(kind, str(guest.vmid), nodes, errors, names_used_by(guest.conf))
     elif unit := next(filter(None, (_UNIT.search(command.shown) for command in commands_of(step))), None):
         return replace(failure, kind=ObjectKind.SERVICE, name=unit[1].removesuffix(".service")), ()
     if len(failure.nodes) == 2 and guest and _LOGIN.search(reason):
@@ -115,11 +115,6 @@ def _failed_guest(cluster: Cluster, step: Step, reason: str) -> Guest | None:
         arguments = {word for command in commands_of(step) if _output(cluster, command) for word in command.argv}
         vmids = [vmid for vmid in vmids if str(vmid) in (arguments or _words(reason))]
     return cluster.guests_by_vmid.get(vmids[0]) if vmids else None
-
-
-def _uses(guest: Guest) -> tuple[str, ...]:
-    values = (value for _, value in guest.conf.options) if guest.conf else ()
-    return tuple(dict.fromkeys(match[1] or match[2] for value in values if (match := _DEPENDENCY.search(value))))
 
 
 def _tasks_with_error(cluster: Cluster, node: str, vmid: int, errors: Sequence[str]) -> tuple[GuestTask, ...]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -22,10 +23,26 @@ RamStates = Mapping[int, tuple[str, int]]
 """For each VMID, the storage on which the VM's RAM is saved and the size in bytes."""
 _GIB = 2**30
 
+_USED_NAME = re.compile(
+    r"(?:^|[,=])([A-Za-z][\w.-]+)(?=:[^,]*[-/])|\bbridge=([^,]+)|(?:^|:)(/[^,\s]+|snippets/[^,\s]+)"
+)
+
 
 def storages_of(conf: GuestConf | None) -> frozenset[str]:
     """Return the storages that hold a guest's disks. CD-ROMs are not disks."""
     return frozenset(storage for storage, _ in volumes_of(conf)) if conf else frozenset()
+
+
+def snippet_storages(conf: GuestConf | None) -> set[str]:
+    """Return the storages of the hookscript and the cloud-init snippets, without which a guest does not start."""
+    values = (conf.get(key) or "" for key in ("hookscript", "cicustom")) if conf else ()
+    return {name for value in values for name in re.findall(r"([\w.-]+):snippets/", value)}
+
+
+def names_used_by(conf: GuestConf | None) -> tuple[str, ...]:
+    """Return the storages, bridges, hooks and host paths that a configuration names."""
+    found = (match for _, value in (conf.options if conf else ()) for match in _USED_NAME.findall(value))
+    return tuple(dict.fromkeys("".join(match) for match in found))
 
 
 def volumes_of(conf: GuestConf | GuestSnapshot) -> Iterator[tuple[str, str]]:

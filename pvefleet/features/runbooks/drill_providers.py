@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 
 from pvefleet.features.guests.providers import Outage, outage_of
+from pvefleet.features.guests.storages import snippet_storages
 from pvefleet.features.runbooks.drill_report import DrillMethod, GuestDrill
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
@@ -36,7 +37,7 @@ class StorageLoss:
 
     def with_disk_obstacles(self, row: GuestDrill, guest: Guest) -> GuestDrill:
         """Return *row* with the storages that must return before the guest can start on another node."""
-        reasons = self.describe(self.outage.storages_of(guest))
+        reasons = self.describe({*self.outage.storages_of(guest), *snippet_storages(guest.conf)})
         # HA's prediction has its own reason.
         if row.way not in _MOVED or not reasons or (row.way is DrillMethod.HA and row.obstacles):
             return row

@@ -1,7 +1,6 @@
 """Best-practice checks of the cluster's design: votes, QDevice, links, size and timers.
 
-Only the interface that has a link's address is considered. What lies behind it, such as a VLAN on the same NIC or a
-shared switch, cannot be known and is not reported.
+A link is traced through VLANs and bridges to its port or bond. A shared switch cannot be known and is not reported.
 """
 
 from __future__ import annotations
@@ -93,7 +92,9 @@ def _with_link_interfaces(cluster: Cluster, findings: Iterable[Finding]) -> Iter
     members = cluster.membership
     interfaces = {node.name: _link_interfaces(node, members) for node in cluster.responding_nodes}
     only_interface = {
-        name: links[0] for name, links in interfaces.items() if links and links[0] and len(set(links)) == 1
+        name: links[0] if len(set(links)) == 1 else ports.pop()
+        for name, links in interfaces.items()
+        if all(links) and len(ports := {_port(cluster.node(name), link) for link in links}) == 1
     }
     used = _guests_per_bridge(cluster) if only_interface else Counter()
     evidence = [
@@ -143,6 +144,16 @@ def _link_interfaces(node: ClusterNode, members: Membership) -> list[str]:
     }
     peer = members.by_name(node.name)
     return [by_address.get(find_own_address(node, address), "") for _, address in peer.addresses] if peer else []
+
+
+def _port(node: ClusterNode, name: str) -> str:
+    """Return the lowest interface that carries all traffic of the interface *name*."""
+    interfaces = node.link_interfaces.or_else(())
+    own = next((interface for interface in interfaces if interface.name == name), None)
+    uplinks = [port.name for port in interfaces if port.master == name and port.kind in (None, "bond", "vlan")]
+    if own and own.parent and own.kind != "veth":
+        return _port(node, own.parent)
+    return _port(node, uplinks[0]) if len(uplinks) == 1 else name
 
 
 def _guests_per_bridge(cluster: Cluster) -> Counter[tuple[str, str]]:

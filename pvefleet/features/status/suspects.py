@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
@@ -14,14 +13,12 @@ from pvefleet.features.changes.describe import describe, suspect_lines
 from pvefleet.features.changes.differences import Change, Difference, node_states
 from pvefleet.features.changes.sources.section import CHANGES
 from pvefleet.features.changes.suspects import possible_repair, suspects
+from pvefleet.features.guests.storages import names_used_by
 from pvefleet.features.status.sources.ssh_journal import SSH_JOURNAL
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
 
 _MAX_FAILURES, _MAX_SIBLINGS = 8, 3
-_STORAGE_OR_BRIDGE = re.compile(r"(?:^|[,=])([A-Za-z][\w.-]*):[^,]*-\d+-|\bbridge=([^,]+)")
-_PATH = re.compile(r"(?:^|:)(/\S+|snippets/[^,\s]+)")
-"""A hook or a bind mount."""
 
 
 def searched_failures(cluster: Cluster, findings: Sequence[Finding]) -> dict[int, Failure]:
@@ -38,15 +35,9 @@ def _completed(cluster: Cluster, failure: Failure) -> Failure:
             if (login.status or login.greeting) and login.node == cluster.names.cluster_names.get(target):
                 return replace(failure, kind=ObjectKind.LOGIN, errors=(login.error, *failure.errors))
     if failure.kind in (ObjectKind.VM, ObjectKind.CONTAINER):
-        return replace(failure, uses=(*failure.uses, *_used_by_guest(cluster, failure.name)))
+        conf = next((guest.conf for guest in cluster.guests if str(guest.vmid) == failure.name), None)
+        return replace(failure, uses=(*failure.uses, *names_used_by(conf)))
     return failure
-
-
-def _used_by_guest(cluster: Cluster, vmid: str) -> Iterator[str]:
-    conf = next((guest.conf for guest in cluster.guests if str(guest.vmid) == vmid), None)
-    for _, value in conf.options if conf else ():
-        yield from (storage or bridge for storage, bridge in _STORAGE_OR_BRIDGE.findall(value))
-        yield from _PATH.findall(value.partition(",")[0])
 
 
 def nodes_to_read(cluster: Cluster, failures: Sequence[Failure]) -> list[str]:

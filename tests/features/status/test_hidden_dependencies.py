@@ -32,7 +32,6 @@ def run(world, arguments):
         pytest.param(
             f"truenasplugin: nas\n\ttn_api_host {NAS_ADDRESS}\n\ttn_discovery_portal {NAS_ADDRESS}:3260\n\tshared 1\n",
             id="plugin",
-            marks=known_fault("a provider is found only through two option names"),
         ),
     ],
 )
@@ -44,7 +43,6 @@ def test_shutdown_of_the_guest_that_serves_a_plugin_storage_is_refused(section):
 
 
 @pytest.mark.parametrize("line", ["hookscript: files:snippets/hook.sh", "cicustom: user=files:snippets/user.yaml"])
-@known_fault("only disks depend on a provider")
 def test_drill_promises_no_start_that_needs_a_file_of_the_lost_node(tmp_path: Path, line):
     nodes = "".join(
         f"node {{\nname: n{n}\nnodeid: {n}\nquorum_votes: 1\nring0_addr: 192.0.2.{n}\n}}\n" for n in (1, 2, 3)
@@ -67,7 +65,6 @@ def test_drill_promises_no_start_that_needs_a_file_of_the_lost_node(tmp_path: Pa
     assert row.obstacles
 
 
-@known_fault("a link is not traced to its port")
 def test_check_reports_two_links_on_vlans_of_one_bridge():
     world = make_drain_world()
     set_link_interfaces(world, "vmbr0.70", "vmbr0.71")

@@ -6,6 +6,7 @@ from pvefleet.core.node_runtime.allow_list.lines import WORD, WORDS, Format
 from pvefleet.core.node_runtime.allow_list.mounts import MOUNT_OPTIONS
 
 _OPTION_KEY = r"([a-z][a-z0-9_-]*):[ \t]*"
+_ADDRESS = r"(?:(?:[0-9]{1,3}\.){3}[0-9]{1,3}|\[(?:[0-9a-f]{0,4}:){2,7}[0-9a-f]{1,4}\])(?::[0-9]{1,5})?"
 
 
 def sections(keys: str, *others: str, items: str = "(?!)") -> Format:
@@ -25,6 +26,8 @@ STORAGE = sections(
     r"|prune-backups|maxfiles|max-protected-backups|create-(?:base-path|subdirs)|saferemove(?:[_-]\w+)?|tagged_only"
     r"|nocow|nowritecache|iscsiprovider|lio_tpg|comstar_[ht]g|zfs-base-path|skip-cert-verification",
     r"[ \t]+options[ \t]+(?P<items>\S+)",
+    # The servers of a third-party plugin.
+    rf"[ \t]+[\w-]*(?:host|portal|server|controller|address)s?[ \t]+{_ADDRESS}(?:[,; ]+{_ADDRESS})*",
     # The key itself is in /etc/pve/priv.
     r"[ \t]+encryption-key[ \t]+(?:[0-9a-f]{2}:){7,31}[0-9a-f]{2}",
     items=MOUNT_OPTIONS,
