@@ -100,7 +100,6 @@ def follow_last_lines(
     print(operator.reach(remaining, start))
 
 
-@known_fault("a failed job's prerequisites are not checked")
 def test_status_leads_to_the_import_of_the_pool_that_a_replication_target_lacks(cluster: LabCluster) -> None:
     with setting_up():
         cluster.shell("pve02", "zpool export rpool")
@@ -119,9 +118,7 @@ def test_status_leads_to_the_import_of_the_pool_that_a_replication_target_lacks(
     "setting",
     [
         pytest.param("lxc.mount.entry: /run/exchange shared none bind,create=dir 0 0", id="lxc.mount.entry"),
-        pytest.param(
-            "mp0: /run/exchange,mp=/shared", id="mp0", marks=known_fault("only some kinds of host path are checked")
-        ),
+        pytest.param("mp0: /run/exchange,mp=/shared", id="mp0"),
     ],
 )
 def test_start_is_refused_if_the_source_of_a_bind_mount_is_missing(cluster: LabCluster, setting: str) -> None:
@@ -136,7 +133,6 @@ def test_start_is_refused_if_the_source_of_a_bind_mount_is_missing(cluster: LabC
     assert any("/run/exchange" in text and "pve01" in text for text in problems(cluster, "guest.start 141 --plan"))
 
 
-@known_fault("a failed start's prerequisites are not checked again")
 def test_status_only_advises_the_start_once_a_late_storage_is_mounted(cluster: LabCluster) -> None:
     with setting_up():
         cluster.shell("pve01", LATE_MOUNT)
@@ -173,7 +169,6 @@ def test_status_reports_a_node_whose_certificate_is_an_empty_file(cluster: LabCl
     assert any("pve02" in problem and re.search("certificate|pve-ssl", problem) for problem in found)
 
 
-@known_fault("an invalid certificate counts as unread")
 @pytest.mark.usefixtures("empty_certificates")
 def test_last_lines_replace_a_ca_whose_files_are_empty(cluster: LabCluster) -> None:
     with setting_up():
@@ -198,7 +193,6 @@ def test_status_names_the_removed_package_that_corosync_needs(cluster: LabCluste
     assert any(removed_package in problem and "pve03" in problem for problem in problems(cluster, "cluster.status"))
 
 
-@known_fault("the advice repeats a start that cannot succeed")
 def test_last_line_leads_to_the_removed_package_that_corosync_needs(cluster: LabCluster, removed_package: str) -> None:
     """The lab has no mirror, so the test cannot install the package."""
     line = last_line(run(cluster, "cluster.status"))

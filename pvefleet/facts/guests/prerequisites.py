@@ -63,7 +63,8 @@ _FILES = shell_script(__package__, "local_files.sh", SINGLE_READ=SINGLE_READ, DI
 # The paths are written as in fstab, with octal escapes for spaces.
 _HOST_PATHS = r"""
 cd /etc/pve/nodes || exit
-grep -hsE '^lxc\.mount\.entry *[:=] */' */lxc/*.conf | sed 's/^[^/]*//; s/[[:space:]].*//' | sort -u |
+grep -hsE '^(lxc\.mount\.entry *[:=]|mp[0-9]+:) */' */lxc/*.conf |
+  sed '/^lxc/s/\(\/[^[:space:]]*\).*/\1/; /^mp/s/,.*//; s/^[^/]*//' | sort -u |
   while read -r path; do
     if [ -e "$(printf '%b' "$path")" ]; then state=present; else state=absent; fi
     printf '%s %s\n' "$state" "$path"
@@ -113,7 +114,7 @@ def read_files(text: str) -> LocalFiles:
 
 
 def read_host_paths(text: str) -> Mapping[str, bool]:
-    """Parse the output of :data:`HOST_PATHS`: for each source of an ``lxc.mount.entry``, whether it exists."""
+    """Parse the output of :data:`HOST_PATHS`: for the source of each bind mount, whether it exists."""
     return {path: state == "present" for state, path in _rows(text, ("present", "absent"))}
 
 

@@ -104,7 +104,7 @@ def _nodes(cluster: Cluster) -> Iterator[tuple[ClusterNode, CertificateFacts]]:
 def _ca_fault(certificates: CertificateFacts) -> str:
     """Return what is wrong with either half of the CA, or an empty string if no fault is known."""
     if Certificate(CA_CERTIFICATE) in certificates.files.or_else(()):
-        return f"{CA_CERTIFICATE} is missing"
+        return f"{CA_CERTIFICATE} is missing or invalid"
     pair = certificates.broken_keys.get(KeyRole.CA)
     return describe_key_fault(pair) if pair else ""
 
@@ -175,8 +175,8 @@ _RENEWALS = {
 
 def _expiry_findings(node: ClusterNode, certificate: Certificate, ca_fix: Fix) -> Iterator[Finding]:
     if certificate.expires_at is None:
-        message = f"certificate {certificate.path} is missing on {node.name}"
-        yield CERTIFICATE_MISSING.finding(node.name, message, fix=ca_fix)
+        message = f"certificate {certificate.path} is missing or invalid on {node.name}"
+        yield CERTIFICATE_MISSING.finding(node.name, message, fix=ca_fix or _RENEWALS.get(certificate.path, ()))
     elif node.machine.or_none:
         days = _days_left(node, certificate.expires_at)
         if days <= CRITICAL_DAYS or (days <= warning_days(certificate.path) and certificate.path != CA_CERTIFICATE):

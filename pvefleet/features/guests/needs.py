@@ -98,7 +98,7 @@ class Needs:
         media: the drives that hold an ISO image, each with the image.
         shared_disks: the configuration keys of the disks on shared storage that the guest writes to.
         files: the ISO images, the hookscript and the cloud-init snippets.
-        host_paths: the paths that raw ``lxc.mount.entry`` lines mount, unless they are optional.
+        host_paths: the option and the source of each bind mount, unless it is optional.
         machine: the machine version that a VM is pinned to, or None.
         mapped: the devices that each node can provide through a resource mapping.
         host_tuning: the settings of a VM that depend on the hardware in a way that pvefleet does not check.
@@ -126,7 +126,7 @@ class Needs:
     shared_disks: tuple[str, ...] = ()
     files: tuple[NeededFile, ...] = ()
     mapped: tuple[MappedDevice, ...] = ()
-    host_paths: tuple[str, ...] = ()
+    host_paths: tuple[tuple[str, str], ...] = ()
     machine: Version | None = None
     created: int = 0
     registered: int = 0
@@ -265,12 +265,14 @@ def _host_tuning(values: Mapping[str, str]) -> Iterator[str]:
     yield from (f"{key}: {values[key]}" for key in ("affinity", "hugepages") if key in values)
 
 
-def _host_paths(options: Options) -> Iterator[str]:
+def _host_paths(options: Options) -> Iterator[tuple[str, str]]:
     for key, value in options:
-        if key == "lxc.mount.entry" and value.startswith("/"):
+        if key.startswith("mp") and value.startswith("/"):
+            yield key, value.partition(",")[0]
+        elif key == "lxc.mount.entry" and value.startswith("/"):
             source, *fields = value.split()
             if len(fields) < 3 or "optional" not in fields[2].split(","):
-                yield source
+                yield key, source
 
 
 def _is_written(key: str, disk: str) -> bool:

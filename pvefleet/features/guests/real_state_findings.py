@@ -78,7 +78,7 @@ def real_state_findings(cluster: Cluster, only: Collection[tuple[str, int]] | No
 
 def _failed_start_finding(cluster: Cluster, node: str, start: FailedStart) -> Finding:
     # A healthy cluster.status does not pay for this import.
-    from pvefleet.features.guests.placement.prerequisites import why_start_fails
+    from pvefleet.features.guests.placement.prerequisites import returned_need, why_start_fails
 
     kind, noun = (ObjectKind.VM, "VM") if start.type == "qemu" else (ObjectKind.CONTAINER, "CT")
     error = start.reason or start.errors[-1]
@@ -90,6 +90,9 @@ def _failed_start_finding(cluster: Cluster, node: str, start: FailedStart) -> Fi
         fix = tuple(
             dict.fromkeys((*cause.fix, pvefleet_step("Then start the guest", TaskCall("guest.start", start.vmid))))
         )
+    elif need := returned_need(cluster, start.vmid, error):
+        evidence.insert(0, f"the cause has ended: {need} is available now, and must be so earlier at the next boot")
+        return ONBOOT_START_FAILED.finding(str(start.vmid), message, evidence)
     failed_at = _failed_start_times(cluster, node, start.vmid)
     # Only its debug log shows why a container does not start.
     needs_debug_log = kind is ObjectKind.CONTAINER and not start.reason

@@ -49,6 +49,8 @@ _FAILURE = re.compile(
     r"exited, code=|OOM killer|timed out|Watchdog timeout|Failed (?:with result|to execute|at step)|Dependency failed"
     r"|ordering cycle|was skipped"
 )
+_NOT_EXECUTED = re.compile(r"code=exited, status=(?:126|127|203)\b")
+"""The program or one of its libraries is missing, so another start fails in the same way."""
 _STOP = re.compile(r"^Stopped |: Deactivated successfully|: Succeeded")
 
 _DAMAGED = re.compile(
@@ -179,7 +181,7 @@ def _with_failure(finding: Finding, node: NodeFacts, unit: str) -> Finding:
         errors=tuple(failure_lines(journals[unit])),
         first_failed_at=min(failed_at, default=0.0),
         reason=reason if has_no_cause else "",
-        is_lasting=has_no_cause and attempts > 1,
+        is_lasting=has_no_cause and (attempts > 1 or any(_NOT_EXECUTED.search(row.message) for row in journals[unit])),
         last_failed_at=max(failed_at, default=0.0),
     )
     others = " ".join(other for other in alike if other != unit and other in _STARTS_SAFELY)

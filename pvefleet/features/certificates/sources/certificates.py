@@ -68,10 +68,13 @@ _SHOW = "openssl x509 -noout -subject -issuer -enddate -fingerprint -sha256 -ext
 _NAMES = ("DNS:", "IP Address:")
 
 
-# The custom certificate is optional, so its absence is not reported.
+# The custom certificate is optional, so its absence is not reported. A readable but invalid file counts as missing.
 _READ = f"""
 for f in {CUSTOM_CERTIFICATE} {NODE_CERTIFICATE} {CA_CERTIFICATE}; do
-  if [ -e "$f" ]; then echo "file=$f"; {_SHOW} -in "$f" || exit
+  if [ -e "$f" ]; then
+    pem=$(cat "$f") || exit
+    shown=$(printf '%s\\n' "$pem" | {_SHOW} 2>/dev/null)
+    case $? in 0) printf 'file=%s\\n%s\\n' "$f" "$shown" ;; 1) echo "missing=$f" ;; *) exit 2 ;; esac
   elif [ "$f" != {CUSTOM_CERTIFICATE} ]; then echo "missing=$f"; fi
 done
 """

@@ -211,12 +211,12 @@ def _start_reasons(guest: Needs, node: TargetNode) -> _Reasons:
     if guest.machine is not None:
         yield from _machine_reasons(guest.machine, node)
     yield from _file_reasons(guest.files, node)
-    for path in guest.host_paths:
+    for key, path in guest.host_paths:
         exists = (node.host_paths or {}).get(path)
         if exists is None:
-            yield Doubt(node.name, "the sources of lxc.mount.entry", Need.FILE)
+            yield Doubt(node.name, "the sources of bind mounts", Need.FILE)
         elif not exists:
-            yield Obstacle(f"lxc.mount.entry needs {path}, which does not exist on {node.name}", Need.FILE, (path,))
+            yield Obstacle(f"{key} needs {path}, which does not exist on {node.name}", Need.FILE, (path,))
 
 
 def _locked_disk(guest: Needs, node: TargetNode) -> str:

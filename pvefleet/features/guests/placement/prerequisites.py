@@ -34,9 +34,13 @@ from pvefleet.features.guests.placement.volume_fit import (
 )
 from pvefleet.features.guests.storages import storages_of
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.old_volumes import has_volume
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.replicas.jobs import JobPlace
+from pvefleet.model.replicas.target_only import unavailable_for_guest
 from pvefleet.model.replicas.volumes import replicated_volumes
+
+_ABSENT = re.compile(r"(volume|storage|bridge) '([^']+)' (?:does not exist|is not online)")
 
 
 def start_obstacles(cluster: Cluster, guest: Guest) -> Iterator[Obstacle]:
@@ -55,6 +59,17 @@ def why_start_fails(cluster: Cluster, vmid: int) -> Obstacle | None:
     """Return the first of the :func:`start_obstacles` of a guest, if its configuration was read."""
     guest = cluster.guests_by_vmid.get(vmid)
     return next(start_obstacles(cluster, guest), None) if guest else None
+
+
+def returned_need(cluster: Cluster, vmid: int, error: str) -> str:
+    """Return the volume, storage or bridge whose absence *error* reports, if the guest's node has it now."""
+    guest, absent = cluster.guests_by_vmid.get(vmid), _ABSENT.search(error)
+    if guest is None or absent is None:
+        return ""
+    volumes = [volume for volume in attached_disks(guest).values() if has_volume(cluster, guest.node, volume)]
+    hardware = cluster.node(guest.node).hardware.or_none
+    present = (*volumes, *(volume.partition(":")[0] for volume in volumes), *(hardware.bridges if hardware else ()))
+    return f"{absent[1]} {absent[2]}" if absent[2] in present else ""
 
 
 def migration_obstacles(
@@ -111,6 +126,11 @@ def job_storage_obstacles(cluster: Cluster, place: JobPlace) -> Iterator[Obstacl
             for volume in replicated_volumes(place.guest, conf, storages.defined):
                 if volume.missing_storage or (volume.replicable and not volume.excluded):
                     yield from filter(None, (storages.obstacle(volume.key, volume.name.partition(":")[0]),))
+    if unavailable := unavailable_for_guest(cluster, place.target, place.guest):
+        yield Obstacle(unavailable.why, Need.STORAGE, fix=unavailable.fix)
+    elif cluster.node(place.target).lacks_zfs:
+        fix = (manual_step(f"Create the pool on {place.target}, or import it there with zpool import"),)
+        yield Obstacle(f"{place.target} has no ZFS pool", Need.STORAGE, fix=fix)
     yield from missing_base_volumes(cluster, place)
 
 
