@@ -30,7 +30,7 @@ _VOLATILE = re.compile(
 _CONTROL_CHARACTER = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
 _BYTE_ORDER_MARK = "<byte order mark>"
 _NOT_A_FILE = re.compile(r"directory|special file|link to .*")
-_GUEST_STATE = re.compile(r"(?:lock|parent|vmgenid|vmstate|running\w+|digest):")
+_GUEST_STATE = re.compile(r"(?:lock|parent|vmgenid|vmstate|running[\w-]+|digest):")
 _LINE_END = re.compile(r"\n|(?<=\r)(?!\n)")
 _JOB_STATE = re.compile(r"\s+source ")
 

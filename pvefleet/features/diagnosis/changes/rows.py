@@ -20,6 +20,7 @@ _REWRITTEN = re.compile(
     r"/etc/pve/(?:replication\.cfg|priv/(?:authorized_keys|known_hosts)|nodes/[^/]+/ssh_known_hosts)"
     r"|/etc/ssh/ssh_known_hosts|/root/\.ssh/authorized_keys|/tmp|/var/(?:tmp|log|lib)(?:/.*)?"
     r"|/etc/ssh/(?:pvefleet(?:/.*)?|sshd_config\.d/00-pvefleet\.conf)"
+    r"|/etc/pve/sdn/(?:pve-ipam-state|mac-cache)\.json|/etc/dnsmasq\.d/[^/]+/ethers"
     r"|/etc/subscription|/etc/apt/(?:apt\.conf\.d/76pveproxy|auth\.conf\.d/(?:pve|ceph)\.conf)"
 )
 """A migration, a boot, pveupdate or the agent's installation writes these files, or sets their permissions."""
@@ -82,7 +83,7 @@ def last_healthy_time(states: Mapping[str, NodeChanges]) -> float:
 
 
 def change_rows(states: Mapping[str, NodeChanges], actions: Collection[GuestAction], since: float) -> list[ChangeRow]:
-    """Return the changes after *since*, newest first."""
+    """Return the changes after *since*, by the earliest time at which each can have happened, newest first."""
     changes = [change for change in cluster_changes(states) if change.transition.latest >= since]
     by_guest = grouped((action.vmid, action) for action in sorted(actions, key=lambda action: -action.ended_at))
     upgrades = {(change.node, change.transition.latest) for change in changes if change.transition.origin == "dpkg"}
@@ -103,7 +104,7 @@ def change_rows(states: Mapping[str, NodeChanges], actions: Collection[GuestActi
         logged = next((action for action in by_guest[vmid] if not action.is_routine), None)
         if logged and logged.ended_at >= since and (recorded_since is None or logged.ended_at < recorded_since):
             rows.append(_logged_row(logged))
-    return sorted(rows, key=lambda row: (row.latest, row.name), reverse=True)
+    return sorted(rows, key=lambda row: (row.earliest, row.latest, row.name), reverse=True)
 
 
 def _row(change: Change) -> ChangeRow:
