@@ -7,6 +7,7 @@ probe is silent only if it was sent and got no response: any failure on this hos
 from __future__ import annotations
 
 import errno
+import os
 import socket
 import sys
 import time
@@ -134,9 +135,9 @@ def _read_banner(stream: socket.socket) -> str | None:
 
 def _ping(endpoint: Endpoint) -> _Sign:
     address = str(socket.getaddrinfo(endpoint.host, None, type=socket.SOCK_STREAM)[0][4][0])
-    argv = _ping_argv(address)
+    argv, variables = _ping_argv(address), login_environment()
     try:
-        child = ChildProcess(argv, b"", login_environment())
+        child = ChildProcess(argv, b"", variables | {"PATH": os.pathsep.join((variables["PATH"], *os.get_exec_path()))})
     except FileNotFoundError:
         return ProbeSign.UNKNOWN, f"{argv[0]} is not installed"
     try:

@@ -111,15 +111,15 @@ def _login_key_on_node(entry: NodeEntry) -> str:
 
 def _login_key_on_workstation(entry: NodeEntry, cluster: Cluster) -> str:
     """Return the public key that pvefleet logs in with from a workstation; empty if it cannot be determined."""
-    from pvefleet.transport.ssh.identity import agent_keys, public_key_of
+    from pvefleet.transport.ssh.identity import default_public_keys, public_key_of
     from pvefleet.transport.ssh.user_keys import offered_public_keys
 
     if entry.identity is not None and entry.openssh is None:
         return public_key_of(entry.identity)
-    # ssh-agent offers its keys in order, so the login used the first key that the node authorizes.
+    # The keys are offered in order, so the login used the first key that the node authorizes.
     node_keys = cluster.node(entry.name).ssh_keys.or_none
-    offered = offered_public_keys(entry) if entry.openssh else agent_keys()
-    return next((key for key in offered if node_keys is not None and key in node_keys.accepted), "")
+    offered = offered_public_keys(entry) if entry.openssh else default_public_keys()
+    return next((key for key in offered if node_keys and " ".join(key.split()[:2]) in node_keys.accepted), "")
 
 
 def reset(fleet: Fleet) -> ResetNode:

@@ -7,10 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from pvefleet.cli.evidence import local_probe
-from tests.support.known_faults import known_fault
 
 
-@known_fault("the user's PATH is ignored")
 def test_ping_is_found_in_the_users_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     program = tmp_path / "ping-outside-the-system-directories"
     program.write_text("#!/bin/sh\nexit 0\n")

@@ -15,6 +15,7 @@ from pvefleet.features.access.prepare import local_key
 from pvefleet.features.access.prepare.local_key import LoginFiles, key_label
 from pvefleet.features.access.prepare.report import PrepareReport, PrepareRow, PrepareState
 from pvefleet.transport.environment import expand_path
+from pvefleet.transport.ssh.identity import default_public_keys
 
 _INSPECT_TIMEOUT = 20.0
 _MAX_KEY_BYTES = 1_000_000
@@ -62,6 +63,8 @@ def _inspect_nodes(fleet: Fleet, keys: dict[str, str]) -> tuple[LoginFiles, ...]
 
 
 def _public_key(entry: NodeEntry, key_file: str) -> str:
+    if not (key_file or entry.identity) and len(keys := {tuple(key.split()[:2]) for key in default_public_keys()}) == 1:
+        return " ".join(keys.pop())
     path = expand_path(key_file) if key_file else _public_key_path(entry)
     try:
         with path.open("rb") as file:
