@@ -62,10 +62,7 @@ class LeaseHeld(NotNow):
     def __init__(self, node: str, run: str, owner: str) -> None:
         super().__init__(
             f"another change has locked the cluster: run {run}{f' of {owner}' if owner else ''} (reported by {node})",
-            hint=pvefleet_step(
-                "wait for that run, or end it with run.resume, run.undo or run.clean. Show its state",
-                TaskCall("run.show", run),
-            ),
+            hint=pvefleet_step("show whether that run is still active, and how to go on", TaskCall("run.show", run)),
         )
         self.run, self.reported_by = run, node
 

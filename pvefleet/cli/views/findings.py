@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 
 from rich.console import Console
 from rich.text import Text
@@ -28,6 +30,8 @@ Translate = Callable[[str], str]
 
 STYLE = {Severity.CRITICAL: "bad", Severity.WARNING: "warn", Severity.INFO: "hint"}
 _INDENT = 10
+_LONG_COMMAND = re.compile(r"command '(?:set -o pipefail && )?(\S+) .{60,}'(?= failed)")
+"""Proxmox VE quotes the whole command line in an error."""
 _KINDS = {Severity.CRITICAL: _("critical finding"), Severity.WARNING: _("warning"), Severity.INFO: _("note")}
 
 
@@ -51,6 +55,12 @@ def print_findings(findings: Sequence[Finding], console: Console, *, if_none: st
         _print(group.finding, console, translate)
 
 
+def print_worst_again(findings: Sequence[Finding], console: Console) -> None:
+    """Repeat the first finding with its first evidence, which is the cause if one is known."""
+    worst = group_findings(findings)[0].finding
+    _print(replace(worst, evidence=worst.evidence[:1]).with_advice(()), console, _)
+
+
 def translated(finding: Finding, translate: Translate) -> Finding:
     """Translate a finding, as far as translations exist."""
     kind = kind_by_code(finding.code)
@@ -64,7 +74,8 @@ def _print(finding: Finding, console: Console, translate: Translate) -> None:
     text = Text.assemble(finding.message, (f"  [{finding.code}]", "unseen"))
     print_labeled(f"{finding.severity.value.upper():<{_INDENT}}", STYLE[finding.severity], text, console)
     limit = MAX_EVIDENCE_LINES + len(finding.suspects)
-    below = [Text(line, "" if line in finding.suspects else "unseen") for line in finding.evidence[:limit]]
+    shown = str if shows_all_columns(console) else partial(_LONG_COMMAND.sub, r"command '\1 …'")
+    below = [Text(shown(line), "" if line in finding.suspects else "unseen") for line in finding.evidence[:limit]]
     if len(finding.evidence) > limit:
         rest = translate(_("and {number} more: --json shows all")).format(number=len(finding.evidence) - limit)
         below.append(Text(rest, "unseen"))

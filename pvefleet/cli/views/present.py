@@ -15,6 +15,7 @@ from pvefleet.cli.views.local_time import with_local_times
 from pvefleet.cli.views.output import PLAN_OUTPUT, Output
 from pvefleet.cli.views.untrusted_text import sanitized
 from pvefleet.core.errors import Undelivered
+from pvefleet.core.finding import Severity
 from pvefleet.core.formatting import one_line
 
 if TYPE_CHECKING:
@@ -135,6 +136,7 @@ def _text(
         yield from (f"{one_line(name)}\n" for name in report.names)
         return
     from pvefleet.cli.views.console import console, print_hidden_columns, print_next_steps
+    from pvefleet.cli.views.findings import print_worst_again
     from pvefleet.cli.views.heading import print_headline
     from pvefleet.cli.views.headline import headline
 
@@ -152,17 +154,22 @@ def _text(
             yield True
         print_hidden_columns(target)
         if head and head.next:
+            yield True
             target.print()
+            problems = [finding for finding in getattr(shown, "findings", ()) if finding.severity is not Severity.INFO]
+            if out.isatty() and width is None and len(problems) > 1 and rows >= target.height:
+                print_worst_again(problems, target)
             print_next_steps(head.next, target)
         yield False
 
     printing = pauses()
-    more = True
+    more, rows = True, 0
     while more:
         with target.capture() as captured:
             more = next(printing)
+        rows += len(lines := captured.get().splitlines())
         # Tables pad their last column, and trailing spaces are a nuisance when the output is copied or compared.
-        yield "".join(f"{_trimmed(row)}\n" for row in captured.get().splitlines())
+        yield "".join(f"{_trimmed(row)}\n" for row in lines)
 
 
 def _trimmed(row: str) -> str:

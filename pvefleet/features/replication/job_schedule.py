@@ -49,8 +49,8 @@ def schedule_findings(view: ReplicationView, job: str, node: str, text: str) -> 
         return
     name = "" if schedule.utc or zone is None else f", in the time zone of {node} ({zone.name or 'local time'})"
     runs = _next_runs(schedule, int(owner.clock), UTC if zone is None else zone.zone)
-    message = f"replication job {job} runs {describe_schedule(schedule)}{name}; next runs:"
-    yield JOB_SCHEDULE.finding(job, message, runs, schedule=text)
+    message = f"replication job {job} runs {describe_schedule(schedule)}{name}"
+    yield JOB_SCHEDULE.finding(job, message, [f"next run: {run}" for run in runs], schedule=text)
 
 
 @lru_cache(maxsize=256)

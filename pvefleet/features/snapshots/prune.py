@@ -52,7 +52,7 @@ class PruneSnapshots(SnapshotDeletion):
 
     @property
     def nothing_to_do_reason(self) -> str:
-        return "the retention rules keep all snapshots"
+        return "the retention rules keep all snapshots; the newest snapshot of a guest is never pruned"
 
     def premise(self, cluster: Cluster) -> Premise:
         """Return the deletions. Raise NothingToDo if there are none, and no rule was applied to some snapshots."""
@@ -62,7 +62,7 @@ class PruneSnapshots(SnapshotDeletion):
         guests = (*selection.guests, *selection.templates)
         if others := sum(len(delete_checks.snapshots_outside(self.series, guest)) for guest in guests):
             raise NothingToDo(
-                f"no snapshot named {self.series.pattern} is due for deletion. "
+                f"no snapshot named {self.series.pattern} is due for deletion; a guest's newest is never pruned. "
                 f"{count(others, 'snapshot')} with another name {'was' if others == 1 else 'were'} not considered; "
                 "select snapshots by name with --match PATTERN"
             )

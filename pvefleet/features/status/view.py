@@ -74,11 +74,11 @@ def print_status(report: StatusReport, console: Console) -> None:
         _print_configured_nodes(report, console)
         return
     _print_node_table(report, console, detailed=shows_all_columns(console), qdevice=report.qdevice)
-    has_offline_node = any(node.state is NodeState.OFFLINE for node in report.nodes)
-    has_suspects = any(finding.suspects for finding in report.findings)
-    if report.usage and (shows_all_columns(console) or not (has_offline_node or has_suspects)):
+    usage = [usage_cells(row) for row in report.usage]
+    is_full = any(cell[1:] == ("warn",) for row in usage for cell in row)
+    if usage and (shows_all_columns(console) or is_full or report.exit_code is ExitCode.OK):
         console.print()
-        print_rows(USAGE_COLUMNS, [usage_cells(row) for row in report.usage], console)
+        print_rows(USAGE_COLUMNS, usage, console)
         if shows_all_columns(console) and (storages := storage_cells(report.usage)):
             console.print()
             print_rows(_STORAGE_COLUMNS, storages, console)

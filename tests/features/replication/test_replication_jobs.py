@@ -95,11 +95,10 @@ def test_the_replication_create_plan_lists_the_next_runs_in_the_source_time_zone
     (finding,) = plan(stage, CreateJob(100, "pve03", JobSettings("22:30"))).findings
 
     assert finding.code == "JOB-I-0007"
-    assert (
-        finding.message
-        == "replication job 100-1 runs at 22:30 every day, in the time zone of pve01 (Europe/Berlin); next runs:"
+    assert finding.message == "replication job 100-1 runs at 22:30 every day, in the time zone of pve01 (Europe/Berlin)"
+    assert finding.evidence == tuple(
+        f"next run: {day} 22:30" for day in ("Wed 2026-11-18", "Thu 2026-11-19", "Fri 2026-11-20")
     )
-    assert finding.evidence == ("Wed 2026-11-18 22:30", "Thu 2026-11-19 22:30", "Fri 2026-11-20 22:30")
 
 
 def test_replication_create_passes_the_cluster_node_name_to_pvesr(stage: Stage) -> None:

@@ -97,7 +97,7 @@ def test_prune_with_nothing_to_delete_counts_the_snapshots_that_it_did_not_consi
 
     assert by_default.refusals == ()
     assert "2 snapshots with another name were not considered; select snapshots by name with --match" in by_default.idle
-    assert by_pattern.idle == "the retention rules keep all snapshots"
+    assert by_pattern.idle == "the retention rules keep all snapshots; the newest snapshot of a guest is never pruned"
 
 
 def test_pruning_by_pattern_spares_incomplete_protected_and_proxmox_internal_snapshots(tmp_path: Path) -> None:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import io
 from collections.abc import Sequence
+from dataclasses import replace
 
 import pytest
 
+from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.features.agent.alerts.causes import explains
@@ -151,6 +153,8 @@ def test_usage_is_shown_in_80_columns_and_outdated_statistics_are_unknown(monkey
     world["pve03"].overrides["statistics"] = statistics(world["pve03"], {"local-zfs": (GIB, GIB)}, age=200)
     report, output = status(world), io.StringIO()
     present(report, as_json=False, out=output)
+    assert "FULLEST STORAGE" not in output.getvalue(), "the table says nothing about the finding"
+    present(replace(report, findings=(), exit_code=ExitCode.OK), as_json=False, out=output)
     lines = [" ".join(line.split()) for line in output.getvalue().splitlines()]
     assert "pve01 3% of 16 25% of 64.0G 12% of 100.0G 40% of 900.0G (local-zfs)" in lines
     assert "pve03 ? 25% of 64.0G 12% of 100.0G ?" in lines
