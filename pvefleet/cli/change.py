@@ -308,6 +308,7 @@ def _refusal_error(report: PlanReport, options: ChangeOptions, typed: TaskCall |
     return Refused(
         f"refused, no changes were made: {refusal(report) if shows_plan else report.reasons[0]}",
         hint=hint,
+        findings=report.findings,
     )
 
 

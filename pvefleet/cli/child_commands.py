@@ -82,19 +82,14 @@ class ChildCommands:
         return child.returncode if child.returncode >= 0 else ExitCode.OUTCOME_UNKNOWN
 
     def run_json(self, fleet: Fleet, tokens: Sequence[str]) -> Mapping[str, Any]:
-        """Run a command without prompts and return its JSON document. If it prints none, ``error`` has the reason."""
-        import json
+        """Run a command without prompts and return its JSON document. After an error, ``error`` has the reason."""
         import subprocess
 
         argv = self._argv((tokens[0], "--json", *tokens[1:]))
         result = subprocess.run(
             argv, env=self._variables(fleet), stdin=subprocess.DEVNULL, capture_output=True, check=False
         )
-        with suppress(ValueError):
-            return dict(json.loads(result.stdout))
-        lines = result.stderr.decode(errors="replace").splitlines()
-        errors = (line.removeprefix("error: ") for line in lines if line.startswith("error: "))
-        return {"error": next(errors, f"exit code {result.returncode}")}
+        return json_result(result.stdout, result.returncode)
 
     def _argv(self, tokens: Sequence[str]) -> list[str]:
         if self.on_node:
@@ -115,3 +110,13 @@ class ChildCommands:
 
 def _before_remainder(tokens: Sequence[str]) -> Sequence[str]:
     return tokens[: tokens.index("--")] if "--" in tokens else tokens
+
+
+def json_result(output: bytes | str, exit_code: int) -> Mapping[str, Any]:
+    """Return the report in the *output* of a command, or only ``error`` if it has none."""
+    import json
+
+    with suppress(ValueError):
+        document = dict(json.loads(output))
+        return {"error": document["message"]} if document.get("kind") == "ErrorReport" else document
+    return {"error": f"exit code {exit_code}"}

@@ -165,6 +165,17 @@ class TaskTokens:
         return [self.name, *options, *self._rest, *values]
 
 
+def with_cluster_as_hosts(tokens: Sequence[str]) -> list[str]:
+    """Return *tokens* with ``-H @NAME`` in place of ``--cluster NAME``."""
+    result: list[str] = []
+    for token in tokens:
+        if result[-1:] == ["--cluster"]:
+            result[-1:] = ["-H", f"@{token}"]
+        else:
+            result += ["-H", f"@{token.partition('=')[2]}"] if token.startswith("--cluster=") else [token]
+    return result
+
+
 def with_task_first(tokens: Sequence[str], tasks: Collection, core: Sequence[Argument]) -> list[str]:
     """Return *tokens* with the dotted name of the first task in front: ``--json ha status`` is ``ha.status --json``.
 

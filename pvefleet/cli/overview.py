@@ -21,6 +21,7 @@ _OPTIONS = (
     ("", "--yes", "Answer yes to a y/N question."),
     ("", "--confirm TEXT", "Give the confirmation text that the plan asks for."),
     ("", "--accept CODE=REASON", "Accept the risk that a finding reports."),
+    ("", "--cluster NAME", "Select a cluster, like -H @NAME."),
     ("", "--json", "Print JSON instead of tables."),
     ("", "--wide", "Show all table columns and plan details."),
     ("hosts", "-H, --hosts NODES", "Act on these nodes or @groups (comma-separated)."),

@@ -25,6 +25,11 @@ from pvefleet.core.task_call import TaskCall
 
 _UNKNOWN = re.compile(r"No idea what '(.*)' is!", re.DOTALL)
 _MISSING_VALUE = re.compile(r"Flag <Argument: ([\w-]+).*> needed value and was not given one!")
+_INSTEAD: dict[tuple[str | None, str], str] = {
+    ("cluster.exec", "--all"): "-H @CLUSTER cluster.exec -- COMMAND",
+    ("node.update", "--rolling"): "-H @CLUSTER node.reboot --update",
+}
+"""What to run for an option that an operator may expect a task to have."""
 
 
 def explain_parse_error(
@@ -47,6 +52,8 @@ def explain_parse_error(
             flags += [to_flag(alias) for option in context.args.values() for alias in option.names if name]
             similar = get_close_matches(token, flags, 1, 0.7)
             message = f"{name} has no option {token}" if name else f"unknown option {token}"
+            if instead := _INSTEAD.get((name, token)):
+                return UsageError(message, hint=pvefleet_step("", TaskCall(instead), condition="instead"))
             return UsageError(message, hint=f"did you mean {similar[0]}?" if similar else show_help)
         if name:
             return UsageError(f"unexpected argument {token!r} for {name}", hint=show_help)

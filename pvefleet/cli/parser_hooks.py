@@ -8,7 +8,14 @@ from typing import Any, NoReturn
 from invoke import Collection
 from invoke.exceptions import Exit, ParseError
 
-from pvefleet.cli.command_line import HELP, HOSTS, parser_for, rewrite_for_invoke, with_task_first
+from pvefleet.cli.command_line import (
+    HELP,
+    HOSTS,
+    parser_for,
+    rewrite_for_invoke,
+    with_cluster_as_hosts,
+    with_task_first,
+)
 from pvefleet.cli.error_output import exit_after_error
 from pvefleet.cli.process import running_program
 from pvefleet.cli.task_list import print_help_page, show_list, task_help, tasks_by_group
@@ -32,7 +39,7 @@ def install_parser_hooks(program: Any, tasks: Collection) -> None:
         task_help(program.collection[name], program.parser.contexts[name])
     )
 
-    tokens = _without_help_request(program, tasks)
+    tokens = with_cluster_as_hosts(_without_help_request(program, tasks))
     if tokens and tokens[0] in tasks_by_group(tasks) and all(token in ("-h", "--help") for token in tokens[1:]):
         show_list(tasks, tokens[0])
     hosts = program.args[HOSTS].value if HOSTS in program.args else None

@@ -230,7 +230,7 @@ def run_and_print(
         report_error(error)
         return error.exit_code
     except KeyboardInterrupt:
-        report_error(UsageError("interrupted"))
+        report_error(UsageError("interrupted"), ExitCode.INTERRUPTED)
         return ExitCode.INTERRUPTED
     return code
 

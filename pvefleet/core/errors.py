@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from enum import IntEnum, StrEnum
+from typing import Any
 
 from pvefleet.core.advice import Hint, hint_steps, hint_text, with_safe_end
 
@@ -65,9 +66,9 @@ class PvefleetError(Exception):
 
     exit_code: ExitCode = ExitCode.BUG
 
-    def __init__(self, message: str, *, hint: Hint = ()) -> None:
+    def __init__(self, message: str, *, hint: Hint = (), findings: tuple[Any, ...] = ()) -> None:
         super().__init__(message)
-        self.message = message
+        self.message, self.findings = message, findings
         self.advice = with_safe_end(hint_steps(hint))
 
     @property

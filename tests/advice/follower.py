@@ -60,7 +60,7 @@ class Reply:
             value, end = decoder.raw_decode(rest)
             document = value if isinstance(value, dict) and "exit_code" in value else document
             rest = rest[end:].lstrip()
-        return cls(exit_code, document, stderr.strip())
+        return cls(exit_code, {} if document.get("kind") == "ErrorReport" else document, stderr.strip())
 
     @property
     def hint(self) -> str:

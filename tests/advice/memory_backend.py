@@ -21,7 +21,7 @@ from unittest.mock import patch
 
 from fabfile import ns
 from lab.pve.cfs import CommandError
-from pvefleet.cli.child_commands import ChildCommands
+from pvefleet.cli.child_commands import ChildCommands, json_result
 from pvefleet.cli.evidence.liveness_monitor import LivenessMonitor
 from pvefleet.cli.evidence.power_off import read_power
 from pvefleet.cli.fleet import Fleet
@@ -161,7 +161,7 @@ class MemoryBackend:
     def _run_child_for_json(self, commands: ChildCommands, fleet: Fleet, tokens: Sequence[str]) -> Any:
         with patch.dict(self.environment.variables, commands._variables(fleet)), self._interactive(False):
             code = self._run((*commands.options, tokens[0], "--json", *tokens[1:]), stdout := _stream(), _stream())
-        return json.loads(_text(stdout) or json.dumps({"error": f"exit code {code}"}))
+        return json_result(_text(stdout), code)
 
     def _inventory(self) -> Iterator[str]:
         for number, stage in enumerate(self.stages):

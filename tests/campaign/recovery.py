@@ -46,7 +46,7 @@ class Recovery:
         """Run a command once, and return its exit code and its report."""
         ran = self.operator.fab(*argv, "--json", seconds=_COMMAND_TIMEOUT)
         document = ran.out if ran.out.startswith("{\n") else ran.out.rstrip().rpartition("\n")[2]
-        report = json.loads(document) if document else {"message": ran.err}
+        report = json.loads(document) if document and '"ErrorReport"' not in document else {"message": ran.err}
         log(f"pvefleet {' '.join(argv)}: exit {ran.exit} {_problems(report) if ran.exit else ''}")
         return ran.exit, report
 

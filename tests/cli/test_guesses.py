@@ -109,6 +109,7 @@ def test_request_without_a_command_gets_no_similar_change(typed: str) -> None:
 )
 def test_request_for_a_report_is_never_answered_with_a_change(verb: str) -> None:
     hints = [unknown_command_error([noun, *verb.split()], ns).hint for noun in (*REPORTS, *NOUNS)]
+    hints = [hint for hint in hints if not hint.endswith("--plan")]
 
     assert [name for name in re.findall(r"\w+\.[\w-]+", " ".join(hints)) if not ns[name].read_only] == []
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import json
 import re
 import subprocess
 import sys
@@ -99,7 +100,8 @@ def test_help_for_a_misspelled_command_group_suggests_the_closest_group() -> Non
 def test_an_invalid_command_line_gets_an_error_and_a_hint(program: str, typed: str, message: str, hint: str) -> None:
     result = run(program, *typed.split(), env={})
 
-    assert (result.exit, result.out, result.err.splitlines()[0]) == (1, "", f"error: {message}")
+    assert (result.exit, result.err.splitlines()[0]) == (1, f"error: {message}")
+    assert [json.loads(line)["message"] for line in result.out.splitlines()] == [message] * ("--json" in typed)
     assert " ".join(result.err.split()).endswith(hint.format(program))
 
 

@@ -68,7 +68,6 @@ def test_removal_of_a_drained_node_does_not_claim_that_it_has_the_last_data(tmp_
     assert "REM-W-0016" not in text
 
 
-@known_fault("a refusal prints no JSON")
 def test_refusal_with_json_prints_json(tmp_path: Path) -> None:
     site = rescued(tmp_path)
     assert text_of(site, "pvefleet snapshot.create 104 once --yes")[0] == 0
@@ -79,7 +78,6 @@ def test_refusal_with_json_prints_json(tmp_path: Path) -> None:
     assert any(line.startswith("{") for line in lines), lines
 
 
-@known_fault("a resource ID is not a selector")
 def test_ha_commands_accept_the_resource_id_that_ha_status_prints(tmp_path: Path) -> None:
     site = rescued(tmp_path, "shared-ha")
 

@@ -19,6 +19,7 @@ TOPICS = (
     Topic("storage usage", "status --wide", ("storage", "storages", "df", "usage", "top")),
     Topic("running tasks", "cluster.exec NODE -- pvenode task list --source active", ("task", "tasks", "ps")),
     Topic("Ceph and disk health", "cluster.check", ("ceph", "smart", "disk", "disks")),
+    Topic("pending updates", "node.update NODE --plan", ("updates", "upgrades")),
     Topic("fencing state", "ha.status", ("fencing", "watchdog")),
     Topic(
         "a support bundle", "cluster.check --record DIRECTORY --anonymize", ("support", "support-bundle", "bugreport")

@@ -154,6 +154,8 @@ def select(selector: Selector, universe: SelectorScope) -> Selection:
 def _term(piece: str, text: str) -> Term:
     excludes = piece.startswith("-")
     body = piece[1:] if excludes else piece
+    if resource := re.fullmatch("(?:vm|ct):([0-9]+)", body):
+        body = resource[1]
     if not body:
         raise SelectorError(f"guest selector {text!r} has an empty term", hint=HINT)
     if body.startswith("@"):
