@@ -7,7 +7,7 @@ from pvefleet.cli.task import fleet
 @fleet(
     targets=Targets.NAMED,
     help={
-        "key": "Public key file. Default: the .pub file of the identity in hosts.toml.",
+        "key": "Public key file. Default: that of the identity in hosts.toml, or your only default key.",
         "plan": "Show the plan without making changes.",
         "yes": "Do not ask for confirmation.",
     },

@@ -15,7 +15,6 @@ from pvefleet.features.access.prepare import local_key
 from pvefleet.features.access.prepare.local_key import LoginFiles, key_label
 from pvefleet.features.access.prepare.report import PrepareReport, PrepareRow, PrepareState
 from pvefleet.transport.environment import expand_path
-from pvefleet.transport.ssh.identity import default_public_keys
 
 _INSPECT_TIMEOUT = 20.0
 _MAX_KEY_BYTES = 1_000_000
@@ -27,7 +26,10 @@ def prepare(fleet: Fleet, *, key_file: str, plan: bool, yes: bool) -> PrepareRep
 
     Without a *key_file*, use the ``.pub`` file of the identity in hosts.toml.
     """
-    keys = {entry.name: _public_key(entry, key_file) for entry in fleet.targets}
+    keys = {
+        entry.name: _public_key(entry, key_file, on_node=bool(fleet.origin_node or fleet.here))
+        for entry in fleet.targets
+    }
     label = ", ".join(sorted({key_label(key) for key in keys.values()}))
     current_settings = _inspect_nodes(fleet, keys)
     plans = tuple(local_key.plan_row(settings) for settings in current_settings)
@@ -62,9 +64,12 @@ def _inspect_nodes(fleet: Fleet, keys: dict[str, str]) -> tuple[LoginFiles, ...]
     return tuple(settings)
 
 
-def _public_key(entry: NodeEntry, key_file: str) -> str:
-    if not (key_file or entry.identity) and len(keys := {tuple(key.split()[:2]) for key in default_public_keys()}) == 1:
-        return " ".join(keys.pop())
+def _public_key(entry: NodeEntry, key_file: str, *, on_node: bool = False) -> str:
+    if not (key_file or entry.identity or on_node):
+        from pvefleet.transport.ssh.identity import default_public_keys
+
+        if len(keys := {" ".join(key.split()[:2]) for key in default_public_keys()}) == 1:
+            return keys.pop()
     path = expand_path(key_file) if key_file else _public_key_path(entry)
     try:
         with path.open("rb") as file:
