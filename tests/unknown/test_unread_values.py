@@ -86,7 +86,7 @@ class Example(Procedure[NoPremise]):
 
     def advice(self, outcome: Outcome[NoPremise]) -> Iterator[NextStep]:
         if outcome.observe:
-            yield remark(needs_ha_files(outcome.observe(self.reads)).why)
+            yield remark(needs_ha_files(outcome.observe(frozenset({HA}))).why)
 
 
 def example_step(**fields: str) -> ActionStep:
