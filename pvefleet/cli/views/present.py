@@ -189,8 +189,9 @@ def _write(parts: Iterable[str], out: TextIO) -> bool:
     A reader such as head or less may exit early, which is not an error. Any other failure raises Undelivered.
     """
     try:
-        out.writelines(parts)
-        out.flush()
+        for part in parts:
+            # Otherwise rich flushes it while it renders the next part, and exits with 1 if the pipe is closed.
+            print(part, end="", file=out, flush=True)
     except OSError as error:
         # The buffer cannot be written either. Redirect it, so that Python does not report an error at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), out.fileno())
