@@ -18,9 +18,9 @@ def report_error(error: PvefleetError, code: int | None = None) -> None:
     try:
         from pvefleet.cli.views.console import print_error
 
-        print_error(error.message, error.advice)
         if _asks_for_json(sys.argv) and not isinstance(error, Undelivered):
             _print_json(error, ExitCode(error.exit_code if code is None else code))
+        print_error(error.message, error.advice)
     except (OSError, ImportError):
         # Without a free file descriptor, no further module can be loaded.
         lines = [f"error: {error.message}", *([f"  hint: {error.hint}"] if error.hint else [])]

@@ -19,6 +19,8 @@ from pvefleet.features.status.check import check_report
 from pvefleet.features.status.host_health_checks import DISK_CHECKS
 from tests.support.in_memory.world import World
 
+AT_RISK_SECTIONS = (REPLICATION, GUEST_CONFIGS, MOUNTS, BLOCK_DEVICES)
+"""These show which guests have disks on a device."""
 TARGET = "iqn.2003-01.org.example:san"
 _STORAGES = f"""\
 zfspool: local-zfs
@@ -70,10 +72,7 @@ def host_with_disks() -> World:
 def disk_findings(world: World, *more: Section) -> Sequence[Finding]:
     """Return the findings of ``cluster.check --only DSK``."""
     sections = {
-        REPLICATION,
-        GUEST_CONFIGS,
-        MOUNTS,
-        BLOCK_DEVICES,
+        *AT_RISK_SECTIONS,
         *(section for health_check in DISK_CHECKS for section in health_check.reads),
     }
     return check_report(world.facts(GUESTS, *sections, *more), only=("DSK",)).findings

@@ -16,12 +16,12 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.machine_states import MACHINE_STATES
 from pvefleet.facts.host.network import NETWORK
-from pvefleet.features.diagnosis.host_health import guests_at_risk
 from pvefleet.features.diagnosis.sources.kernel_log import KERNEL_LOG
 from pvefleet.features.diagnosis.sources.pressure import PRESSURE
 from pvefleet.features.diagnosis.sources.silent_tasks import SILENT_TASKS
 from pvefleet.features.status.check import check_report
 from tests.support import local_sources
+from tests.support.disk_faults import AT_RISK_SECTIONS
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World, make_storage_world
 
@@ -61,7 +61,7 @@ def busy_host() -> World:
 
 def kernel_findings(world: World, only: Sequence[str] = ("KRN", "TSK")) -> Sequence[Finding]:
     """Return the findings of ``cluster.check`` in these areas."""
-    facts = world.facts(KERNEL_LOG, PRESSURE, SILENT_TASKS, GUESTS, MACHINE_STATES, NETWORK, *guests_at_risk.SECTIONS)
+    facts = world.facts(KERNEL_LOG, PRESSURE, SILENT_TASKS, GUESTS, MACHINE_STATES, NETWORK, *AT_RISK_SECTIONS)
     return check_report(facts, only=only).findings
 
 

@@ -39,10 +39,11 @@ def certificate_file(node: ReplayNode) -> object:
     return certificate.subject, certificate.names
 
 
-@reads(failing("", ProblemKind.FAILED, real=(_X509,)))
+@reads(failing("", None, real=(_X509,)))
 def truncated_certificate_file(node: ReplayNode) -> object:
     node.write(NODE_CERTIFICATE, "-----BEGIN CERTIFICATE-----\nMII")
-    return known(node.facts(CERTIFICATES, "certificates").files)
+    (certificate, _) = known(node.facts(CERTIFICATES, "certificates").files)
+    return certificate.expires_at
 
 
 def _served_certificate(node: ReplayNode, respond: Callable[[socket.socket], object] | None) -> object:

@@ -187,7 +187,12 @@ class DefaultAnswers:
     def _room_files(self, node: WorldNode) -> Answer:
         return 0, "storage local\nstorage files\n", ""
 
-    _room_host_paths = _guest_action_tasks = _guest_updates = _nothing
+    def _room_host_paths(self, _node: WorldNode) -> Answer:
+        """Every node has the source of each mount point."""
+        paths = {path for conf in self.shared.confs.values() for path in re.findall(r"(?m)^mp\d+: *(/[^,\n]*)", conf)}
+        return 0, "".join(f"present {path}\n" for path in sorted(paths)), ""
+
+    _guest_action_tasks = _guest_updates = _nothing
     _network_config = _firewall = _nothing
     _kernel_log = _pressure = _silent_tasks = _nothing
 
