@@ -45,6 +45,9 @@ def overwrite_findings(cluster: Cluster, steps: Iterable[Step], known: Collectio
     consequences = _consequences_of(steps)
     found = [*_exposure_findings(cluster, consequences), *_deletion_findings(cluster, consequences)]
     for move in _new_moves(cluster, consequences, known):
+        service = cluster.ha.services.get(f"vm:{move.vmid}") or cluster.ha.services.get(f"ct:{move.vmid}")
+        if service and service.state == "recovery":
+            continue  # The guest starts from the data on that node. Nothing is sent there.
         if data := unsalvaged.data_at_stake(cluster, move.vmid, move.node):
             found.append(data.finding(f"{data.description}; {_describe(move)} there and overwrite that data"))
         if disks := unconfigured_disk_finding(cluster, move.vmid, move.node):

@@ -7,7 +7,7 @@ import pytest
 from tests.walk.history import SHAPES, Setting, play
 from tests.walk.judge import Outcome
 
-FLAWLESS = (17, 10, 12, 7, 11, 23, 0, 41, 20, 49, 105, 22, 8, 24, 43, 46, 52, 77, 147, 3, 61)
+FLAWLESS = (17, 10, 12, 7, 11, 23, 0, 41, 20, 49, 105, 22, 8, 24, 43, 46, 52, 77, 147, 3, 61, 130029)
 _SAMPLED_SEEDS = range(10_000, 1_000_000)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from parsers.manager_status import ServiceStatus
-from pvefleet.core.advice import Fix, native_step, remark
+from pvefleet.core.advice import Fix, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import (
     CRM_COMMANDS_NOT_PROCESSED,
@@ -32,6 +32,7 @@ from pvefleet.core.findings.ha import (
 )
 from pvefleet.core.formatting import count
 from pvefleet.core.grouping import grouped
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.pve.ha import FailingMigration
 from pvefleet.features.ha.blocked_recovery import blocking_resources, unblocking_steps
 from pvefleet.features.ha.report import HaNodeRow, HaServiceRow, Maintenance, ManagerState
@@ -41,6 +42,7 @@ from pvefleet.features.ha.stopped_services import CRM, LRM, WATCHDOG_MUX, start_
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.ha.rule_conflicts import Constraint
+from pvefleet.model.ha.rules import allowed_nodes_by_sid
 from pvefleet.model.ha.state import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode, is_disarmed_by_stopping
 from pvefleet.model.quorum.state import just_booted_finding
 from pvefleet.model.services import ServiceState, may_be_booting
@@ -225,7 +227,8 @@ def resource_findings(
                 for placement in row.placements
             ]
             message = f"HA has found no recovery node for {row.sid} since {row.node} was fenced"
-            yield HA_GUEST_IN_RECOVERY.finding(row.sid, message, evidence, guest=row.vmid or row.sid)
+            undrain = _undrain_for(view, row.sid)
+            yield HA_GUEST_IN_RECOVERY.finding(row.sid, message, evidence, fix=undrain, guest=row.vmid or row.sid)
         if row.moving_seconds is not None and row.target and row.moving_seconds > MIGRATION_SECONDS:
             message = f"HA has been migrating {row.sid} to {row.target} for {row.moving_seconds / 60:.0f} min"
             yield HA_MIGRATION_TOO_LONG.finding(
@@ -256,6 +259,14 @@ def _error_evidence(view: HaModel, row: HaServiceRow, exit_codes: Mapping[str, i
     if owner and owner[0] != row.node:
         evidence.append(f"the guest's configuration file is on {owner[0]}")
     return evidence
+
+
+def _undrain_for(view: HaModel, sid: str) -> Fix:
+    """Return the fix for a resource that only a node's maintenance mode keeps from its recovery, if that applies."""
+    allowed = allowed_nodes_by_sid(view).get(sid, view.nodes)
+    if node := next((node for node in sorted(allowed) if view.node_states.get(node) == "maintenance"), ""):
+        return (pvefleet_step(f"End the maintenance of {node}, so that HA can use it", TaskCall("node.undrain", node)),)
+    return ()
 
 
 def _describe_targets(view: HaModel, rule: Constraint) -> list[str]:
