@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from pvefleet.features.guests.providers import current_providers, disk_storages, find_providers
+from pvefleet.features.guests.providers import current_providers, find_providers
 from pvefleet.features.guests.startup import Position, Startup, Wave, start_waves, startup_of, stop_waves
 from pvefleet.features.guests.steps.guest_lanes import PlacedGuest
+from pvefleet.features.guests.storages import storages_of
 from pvefleet.features.ha.resource_steps import HaSettings
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
@@ -97,9 +98,9 @@ def with_provider_levels(cluster: Cluster, guests: Sequence[ClusterGuest]) -> tu
     # A provider ranks above the providers that have a disk on its storage. The number of rounds limits a cycle.
     for _ in range(len(levels)):
         for vmid in tuple(levels):
-            for owner in {owners[name] for name in disk_storages(known[vmid]) if name in owners} - {vmid}:
+            for owner in {owners[name] for name in storages_of(known[vmid].conf) if name in owners} - {vmid}:
                 levels[owner] = max(levels[owner], levels[vmid] + 1)
-    used = {name for guest in present for name in disk_storages(guest)}
+    used = {name for guest in present for name in storages_of(guest.conf)}
     serves = {vmid: tuple(sorted(name for name in owners if owners[name] == vmid and name in used)) for vmid in levels}
     return tuple(
         replace(guest, provider_level=levels[guest.vmid], serves=serves[guest.vmid]) if guest.vmid in levels else guest

@@ -11,12 +11,12 @@ from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.section import Section
+from pvefleet.features.guests.storages import storages_of
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
 from pvefleet.model.quorum.state import quorum_row
 from pvefleet.model.quorum.votes import has_configured_quorum
-from pvefleet.model.replicas.volumes import disk_volumes
 from pvefleet.model.storage_providers import HostIndex, Provider, is_replicated_by_nodes, storage_providers
 
 READS = frozenset[Section]({GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, TRANSFER_NETWORKS, NEIGHBORS})
@@ -52,17 +52,12 @@ class Outage:
 
     def storages_of(self, guest: Guest) -> list[str]:
         """Return the unavailable storages that have a disk of *guest*, except those that the guest itself provides."""
-        names = disk_storages(guest) if self.storages else ()
+        names = storages_of(guest.conf) if self.storages else ()
         return sorted(name for name in names if name in self.storages and self.storages[name].vmid != guest.vmid)
 
     def describe(self, storage: str) -> str:
         """Return a clause that names the provider of an unavailable storage."""
         return self.storages[storage].describe(f"storage {storage}")
-
-
-def disk_storages(guest: Guest) -> set[str]:
-    """Return the storages of the guest's disks and mount points."""
-    return {volume.partition(":")[0] for volume in disk_volumes(guest.conf)} if guest.conf else set()
 
 
 @cached_per_facts

@@ -78,19 +78,20 @@ def real_state_findings(cluster: Cluster, only: Collection[tuple[str, int]] | No
 
 def _failed_start_finding(cluster: Cluster, node: str, start: FailedStart) -> Finding:
     # A healthy cluster.status does not pay for this import.
-    from pvefleet.features.guests.placement.prerequisites import returned_need, why_start_fails
+    from pvefleet.features.guests.placement.prerequisites import returned_need, start_obstacles
 
     kind, noun = (ObjectKind.VM, "VM") if start.type == "qemu" else (ObjectKind.CONTAINER, "CT")
     error = start.reason or start.errors[-1]
     message = f"onboot {noun} {start.vmid} on {node} failed to start: {error}"
     evidence = [*(line for line in start.errors if not line.endswith(error)), f"task {start.upid}"]
-    fix, cause = ONBOOT_START_FAILED.fix, why_start_fails(cluster, start.vmid)
+    fix, guest = ONBOOT_START_FAILED.fix, cluster.guests_by_vmid.get(start.vmid)
+    cause = next(start_obstacles(cluster, guest), None) if guest else None
     if cause:
         evidence.insert(0, cause.as_cause_of(error))
         fix = tuple(
             dict.fromkeys((*cause.fix, pvefleet_step("Then start the guest", TaskCall("guest.start", start.vmid))))
         )
-    elif need := returned_need(cluster, start.vmid, error):
+    elif guest and (need := returned_need(cluster, guest, error)):
         evidence.insert(0, f"the cause has ended: {need} is available now, and must be so earlier at the next boot")
         return ONBOOT_START_FAILED.finding(str(start.vmid), message, evidence)
     failed_at = _failed_start_times(cluster, node, start.vmid)

@@ -11,7 +11,8 @@ from pvefleet.features.guests.provider_findings import (
     planned_storage_findings,
     running_dependents,
 )
-from pvefleet.features.guests.providers import Outage, current_providers, disk_storages, outage_of
+from pvefleet.features.guests.providers import Outage, current_providers, outage_of
+from pvefleet.features.guests.storages import storages_of
 from pvefleet.features.maintenance.guest_verdicts import GuestVerdicts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
@@ -52,7 +53,7 @@ def replica_findings(cluster: Cluster, nodes: Sequence[str]) -> Iterator[Finding
     replicated = current_providers(cluster).replicated
     if len(nodes) < 2 or not replicated:
         return
-    used = {storage for guest in cluster.guests for storage in disk_storages(guest)}
+    used = {storage for guest in cluster.guests for storage in storages_of(guest.conf)}
     for storage in sorted(replicated & used):
         message = f"pvefleet cannot check that storage {storage} has resynchronized before it reboots the next node"
         yield STORAGE_REPLICAS_NOT_CHECKED.finding(storage, message, node=nodes[0])

@@ -23,7 +23,7 @@ from pvefleet.features.guests.storages import storages_of
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
-from pvefleet.model.replicas.volumes import first_volume, is_volume
+from pvefleet.model.replicas.volumes import disk_volumes, first_volume, is_volume
 
 _MAPPER_NAME = re.compile(r"((?:[^-]|--)+)-(?!-)")
 """Matches the volume group in the device-mapper name of a logical volume, in which LVM doubles each hyphen."""
@@ -222,15 +222,10 @@ def _disks_by_node(cluster: Cluster) -> dict[str, list[tuple[int, _Disks | None]
     found: dict[str, list[tuple[int, _Disks | None]]] = {}
     for vmid, (owner, _) in sorted(view.guests.or_else({}).items()):
         conf = view.configs.get(vmid)
-        disks = None if conf is None else _Disks(storages_of(conf), tuple(_host_paths(conf.options)))
+        paths = (path for path in disk_volumes(conf) if path.startswith("/")) if conf else ()
+        disks = None if conf is None else _Disks(storages_of(conf), tuple(paths))
         found.setdefault(owner, []).append((vmid, disks))
     return found
-
-
-def _host_paths(options: Iterable[tuple[str, str]]) -> Iterator[str]:
-    for key, value in options:
-        if is_volume(key) and not key.startswith("unused") and (path := first_volume(value)).startswith("/"):
-            yield path
 
 
 def _volume_group(mapper_name: str) -> str:

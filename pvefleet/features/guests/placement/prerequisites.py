@@ -55,16 +55,9 @@ def start_obstacles(cluster: Cluster, guest: Guest) -> Iterator[Obstacle]:
             yield with_remedy(cluster, guest, guest.node, obstacle)
 
 
-def why_start_fails(cluster: Cluster, vmid: int) -> Obstacle | None:
-    """Return the first of the :func:`start_obstacles` of a guest, if its configuration was read."""
-    guest = cluster.guests_by_vmid.get(vmid)
-    return next(start_obstacles(cluster, guest), None) if guest else None
-
-
-def returned_need(cluster: Cluster, vmid: int, error: str) -> str:
+def returned_need(cluster: Cluster, guest: Guest, error: str) -> str:
     """Return the volume, storage or bridge whose absence *error* reports, if the guest's node has it now."""
-    guest, absent = cluster.guests_by_vmid.get(vmid), _ABSENT.search(error)
-    if guest is None or absent is None:
+    if (absent := _ABSENT.search(error)) is None:
         return ""
     volumes = [volume for volume in attached_disks(guest).values() if has_volume(cluster, guest.node, volume)]
     hardware = cluster.node(guest.node).hardware.or_none
