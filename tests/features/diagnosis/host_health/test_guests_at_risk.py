@@ -10,6 +10,7 @@ import pytest
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.features.diagnosis.host_health import guests_at_risk as risk
+from tests.support.disk_faults import AT_RISK_SECTIONS
 from tests.support.in_memory.world import World
 
 STORAGES = """\
@@ -101,7 +102,7 @@ def cluster() -> World:
 def test_guests_at_risk_are_found_by_storage_pool_volume_group_mount_or_device(
     query: Callable[[ClusterFacts, NodeFacts, str], risk.AtRisk], name: str, evidence: str
 ) -> None:
-    facts = cluster().facts(*risk.SECTIONS)
+    facts = cluster().facts(*AT_RISK_SECTIONS)
     assert query(facts, facts.nodes[0], name).evidence == f"guests at risk: {evidence}"
 
 
