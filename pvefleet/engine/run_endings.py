@@ -1,4 +1,4 @@
-"""Collect the candidates for the last line of a run's report, and fit its other advice to the one that is chosen."""
+"""Collect the candidates for the last line of a run's report, and fit its other advice to the chosen line."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Record what each procedure asks in its scenario, and write pvefleet/engine/first_polls.toml.
 
-Run ``python -m tests.commands.first_polls`` after a procedure has begun or ceased to use a part of the model.
+Run ``python -m tests.commands.first_polls`` after a procedure has started or stopped using a part of the model.
 """
 
 from __future__ import annotations
