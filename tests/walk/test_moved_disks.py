@@ -9,7 +9,6 @@ from unittest.mock import patch
 import pytest
 
 from tests.support.in_memory.state.pools import DATA, Volume
-from tests.support.known_faults import known_fault
 from tests.support.old_disks import assert_runs_on_old_disks, disks
 from tests.walk.site import Guest, Site
 
@@ -126,7 +125,7 @@ def test_the_guest_starts_from_duplicates_of_old_disks_that_no_snapshot_can_save
 
 @pytest.mark.parametrize("is_salvaged", [False, True])
 @pytest.mark.parametrize("owner", ["pve03", "another node"])
-@pytest.mark.parametrize("layout", ["zfs to lvm", "lvm to zfs", "file and lvm", "files to zfs"])
+@pytest.mark.parametrize("layout", [*list(LAYOUTS)[:4], "file and zfs", "file and lvm", "files to zfs"])
 def test_a_guest_on_a_running_node_without_its_disks_gets_its_old_disks(tmp_path, layout, owner, is_salvaged):
     def salvage(site, _):
         if is_salvaged and layout != "files to zfs":
@@ -148,11 +147,6 @@ def test_a_guest_on_a_running_node_without_its_disks_gets_its_old_disks(tmp_path
             assert_runs_on_old_disks(site, old)
         else:
             assert_runs_on_duplicates(site, layout, old)
-
-
-@known_fault("an old disk that has the name of a configured disk is not listed")
-def test_a_guest_on_its_former_node_gets_old_disks_whose_names_it_uses_for_other_options(tmp_path):
-    test_a_guest_on_a_running_node_without_its_disks_gets_its_old_disks(tmp_path, "both to lvm", "pve03", False)
 
 
 def test_the_snapshots_in_the_configuration_keep_their_volumes(tmp_path):

@@ -17,6 +17,7 @@ from pvefleet.model.copies.copy import Copy, best_copy, is_dataset
 from pvefleet.model.copies.listing import copy_to_duplicate, guest_copies
 from pvefleet.model.copies.old_volumes import has_volume, volume_name
 from pvefleet.model.guests.guest import CONFIG_DIRECTORIES, Guest
+from pvefleet.model.guests.owed import untouched_volumes
 from pvefleet.model.replicas.volumes import dataset_of
 
 _RECENT_COPY_SECONDS = 86400
@@ -64,9 +65,9 @@ def _directory(cluster: Cluster, guest: Guest, node: str) -> str:
 
 
 def _has_no_disk(cluster: Cluster, guest: Guest) -> bool:
-    """Check that the guest has lost all local disks. One that remains is newer than any copy."""
-    attached = guest_copies(cluster, guest.vmid)[0]
-    return not any(has_volume(cluster, guest.node, volume) for volume in attached.volumes)
+    """Check that the guest has lost all local disks. One that remains is newer than any copy, unless it is old."""
+    attached, old = guest_copies(cluster, guest.vmid)[0], untouched_volumes(cluster, guest.vmid, guest.node)
+    return not any(has_volume(cluster, guest.node, volume) for volume in attached.volumes if volume not in old)
 
 
 def _attach_commands(cluster: Cluster, guest: Guest, copy: Copy) -> Iterator[str]:

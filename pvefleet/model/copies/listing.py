@@ -167,10 +167,9 @@ def _beside_zfs(cluster: Cluster, guest: _Disks, node: str, departure: owed.Depa
                 salvaged.setdefault(int(match["number"]), []).append(f"{storage}:{name}")
     left = (*old.to_salvage, *old.kept)
     if departure and node == cluster.reported_owner(guest.vmid):
-        conf = cluster.replication.configs[guest.vmid]
-        left = tuple(
-            name for name in departure.volumes if has_volume(cluster, node, name) and not refers_to(conf, name)
-        )
+        conf, untouched = cluster.replication.configs[guest.vmid], owed.untouched_volumes(cluster, guest.vmid, node)
+        existing = (name for name in departure.volumes if has_volume(cluster, node, name))
+        left = tuple(name for name in existing if name in untouched or not refers_to(conf, name))
     in_place = [volume for volume in left if volume.partition(":")[0] in used]
     failed_at = departure.at if departure else 0
     if departure and max(salvaged, default=0) >= failed_at > 0:

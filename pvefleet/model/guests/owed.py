@@ -35,6 +35,7 @@ WITHOUT_CONFIG = "no-configuration"
 """The event of a VMID that had only volumes or backups after a rebuild. Its start is owed only if it has ``onboot``."""
 
 _START_TASKS = ("qmstart", "vzstart")
+_RESTORE_TASKS = ("qmrestore", "vzrestore")
 _STOP_TASKS = ("qmstop", "qmshutdown", "vzstop", "vzshutdown")
 _NOTICE = 300
 """The seconds by which a recorded failure may be later than the next boot of its node."""
@@ -191,6 +192,16 @@ def left_volumes(cluster: Cluster, vmid: int, node: str) -> tuple[str, ...]:
     """Return the IDs of the local volumes that a guest without a replication job has left on *node*."""
     departure = departures(cluster).get((vmid, node))
     return departure.volumes if departure else ()
+
+
+def untouched_volumes(cluster: Cluster, vmid: int, node: str) -> tuple[str, ...]:
+    """Return the volumes that the guest has left on *node*, unless new disks may have taken their names since."""
+    departure = all_departures(cluster).get((vmid, node))
+    if departure is None or may_have_migrated(cluster, vmid, node, since=departure.at):
+        return ()
+    tasks = (task for name, _, history in _task_histories(cluster) if name == node for task in history.tasks)
+    used = (task.upid for task in tasks if task.succeeded and task.upid.type in (*_START_TASKS, *_RESTORE_TASKS))
+    return () if any(upid.id == str(vmid) and upid.starttime > departure.at for upid in used) else departure.volumes
 
 
 def may_have_migrated(cluster: Cluster, vmid: int, node: str, *, since: float) -> bool:
