@@ -21,7 +21,7 @@ class Shell:
 
     def __post_init__(self) -> None:
         """Hide the processes of the host that runs the tests."""
-        for name in ("pgrep", "pkill"):
+        for name in ("pgrep", "pkill", "ps"):
             self.program(name, "exit 1")
 
     def program(self, name: str, script: str) -> None:

@@ -173,11 +173,11 @@ class Conditions:
             if guest.ha_group:
                 groups.setdefault(guest.ha_group, []).append(guest.sid)
             else:
-                check = Check(_ha_section("resources", guest.sid.replace(":", ": ")), (("failback 0",),))
+                check = Check(_ha_section("resources", guest.id), (("failback 0",),))
                 words = _("HA failback is off for guest {guest}")
                 yield self._on(by, words, check, ask=("failback_disabled", guest.sid), guest=guest)
         for group, sids in groups.items():
-            check = Check(_ha_section("groups", f"group: {group}"), (("nofailback 1",),))
+            check = Check(_ha_section("groups", group), (("nofailback 1",),))
             words = _("HA failback is off for group {group}")
             yield self._on(by, words, check, ask=("failback_disabled", *sids), group=group)
 
@@ -315,9 +315,10 @@ def _list_configs(node: NodeValue) -> str:
     return f"ls -R {shlex.quote(f'/etc/pve/nodes/{node.pve}')}"
 
 
-def _ha_section(file: str, header: str) -> str:
+def _ha_section(file: str, name: str) -> str:
     """Return the command that prints one section of an HA configuration file."""
-    return f"sed -n {shlex.quote(f'/^{header}$/,/^$/p')} /etc/pve/ha/{file}.cfg"
+    condition = f'$2 == "{name}"'
+    return f"awk -v RS= {shlex.quote(condition)} /etc/pve/ha/{file}.cfg"
 
 
 def _unit_check(unit: str, *states: str) -> Check:

@@ -452,6 +452,11 @@ class ImportsValue:
         return ImportsValue(("%",))
 
     @property
+    def grep(self) -> tuple[str, ...]:
+        """The command that keeps the lines with the guests' volumes. It is easier to type than the pattern."""
+        return "grep", *(argument for vmid in self._vmids for argument in ("-e", f"-{vmid}-"))
+
+    @property
     def pause_pvesm(self) -> tuple[str, ...]:
         """The command that pauses ``pvesm import``. It exits with 1 if there is none."""
         return import_commands.kill_command(import_commands.import_pattern(self._vmids), "STOP")

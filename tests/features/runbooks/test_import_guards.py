@@ -19,7 +19,10 @@ DIRECTORY = Path(__file__).parents[3] / "runbooks"
 CLI = r"(qm|pct|cli }})"
 LOCAL_ACTION = re.compile(rf"{CLI} (start|restore|rollback)|qmrestore|(?<!:)startall|zfs (rename|rollback)")
 REMOTE_ACTION = re.compile(rf"{CLI} migrate|ha-manager .*(migrate|relocate|--state started)")
-GUARD = re.compile(r"(! |while |xargs -I % )pgrep -af {{ \S*imports|pgrep -cf {{ \S*imports }}` shows `0`")
+GUARD = re.compile(
+    r"(! |while |xargs -I % )(pgrep -af|ps -wwC pvesm,zfs -o pid,args \|) {{ \S*imports"
+    r"|pgrep -cf {{ \S*imports }}({% endif %})?` shows `0`"
+)
 EXEMPT = {
     "{{ node }}# ha-manager add vm:{{ vmid }} --state started": "the test VM has no disk",
     "{{ to }}# ha-manager set {{ sid }} --state started": "the step applies only to a running guest",

@@ -12,7 +12,6 @@ import pytest
 
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.features.runbooks.list_show_print_command import list_runbooks, printable_runbook, show_runbook
-from pvefleet.features.runbooks.values import ImportsValue
 from tests.support.drain_stage import make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of
 from tests.support.forked import ProcessResult, pvefleet
@@ -116,9 +115,10 @@ def test_native_failover_commands_of_the_lost_node_runbook_move_only_the_guests_
     (step,) = (candidate for candidate in steps if candidate.pvefleet and candidate.pvefleet[0][0] == "guest.failover")
     assert [str(native) for native in step.native] == [
         "pve03# pvesr disable 200-0",
-        "pve03# ! corosync-quorumtool -l | grep -qE ' pve02( |$)' && zfs list rpool/data/vm-200-disk-0 && "
+        "pve03# ! corosync-quorumtool -l | tr -s ' ' '\\n' | grep -qx pve02 && "
+        "zfs list rpool/data/vm-200-disk-0 && "
         "! zfs list -o name,keystatus rpool/data/vm-200-disk-0 | grep -w unavailable && "
-        f"! pgrep -af '{ImportsValue(('200',))}' && "
+        "! ps -wwC pvesm,zfs -o pid,args | grep -e -200- && "
         "mv -n /etc/pve/nodes/pve02/qemu-server/200.conf /etc/pve/nodes/pve03/qemu-server/200.conf",
         "pve03# qm start 200",
     ]

@@ -22,6 +22,12 @@ TEST = re.compile(r"(\btest |\[ |grep -q|is-active|safe-to-destroy|corosync -t|-
 OWN_FILES = re.compile(r"rm /etc/pve/local/up|mv (-b )?\S+(authkey\.new|corosync\.tmp)")
 """These remove or move a file that the same line has just written."""
 
+IMPORTS = (
+    "11 /usr/bin/perl /usr/sbin/pvesm import local-zfs:vm-200-disk-0 zfs -",
+    "12 /usr/bin/perl /usr/sbin/pvesm import local-zfs:vm-2000-disk-0 zfs -",
+    "13 /usr/bin/perl /usr/sbin/pvesm export local-zfs:vm-200-disk-0 zfs -",
+)
+
 
 @pytest.fixture
 def shell(tmp_path: Path) -> Shell:
@@ -87,25 +93,34 @@ def test_lost_node_runbook_kills_pending_imports_on_all_replica_nodes_right_afte
     assert {step.native[0].node for step in after_power_off if "pkill" in step.native[0].line} == {"pve01", "pve03"}
 
 
-@pytest.mark.parametrize(("status", "killed"), [(0, "-STOP pvesm\n-9 zfs\n-9 pvesm\n"), (1, "-STOP pvesm\n")])
+@pytest.mark.parametrize(("status", "killed"), [(0, "-STOP 11\n-9 21 11\n"), (1, "-STOP 11\n")])
 def test_lost_node_runbook_kills_zfs_receive_only_while_its_pvesm_import_is_paused(
     shell: Shell, status: int, killed: str
 ) -> None:
-    shell.program("pkill", f"printf '%s ' \"$1\"; echo \"$*\" | grep -oE 'pvesm|zfs'; exit {status}")
+    shell.file("pvesm", "".join(f"{line}\n" for line in IMPORTS))
+    shell.file("zfs", "21 zfs recv -F -- rpool/data/vm-200-disk-0\n22 zfs recv -F -- rpool/data/vm-2000-disk-0\n")
+    shell.program("pgrep", 'cat "$2"')
+    line = printed_line(replicated_guest(), "lost-node", "kill -STOP", "node=pve02")
 
-    result = shell.run(printed_line(replicated_guest(), "lost-node", "pkill", "node=pve02"))
+    result = shell.run(f'kill() {{ echo "$*"; return {status}; }}; {line}')
 
     assert (result.returncode, result.stdout) == (0, killed)
 
 
+def test_printed_lost_node_runbook_has_no_regular_expression() -> None:
+    page = printed(printable_runbook(fleet_of(replicated_guest(ha=True)), "lost-node", settings=(), language="en"))
+
+    assert re.findall(r"\\S|\^|\[a-z|\$\)|grep -\w*E", page) == []
+
+
 @pytest.mark.parametrize(
-    ("pgrep", "key", "result"),
-    [("false", "available", "moved"), ("true", "-", "STOP"), ("false", "unavailable", "STOP")],
+    ("process", "key", "result"),
+    [(IMPORTS[1], "available", "moved"), (IMPORTS[0], "-", "STOP"), ("", "unavailable", "STOP")],
 )
 def test_lost_node_runbook_moves_a_guest_only_if_its_zfs_key_is_loaded_and_no_import_is_running(
-    shell: Shell, pgrep: str, key: str, result: str
+    shell: Shell, process: str, key: str, result: str
 ) -> None:
-    programs = {"corosync-quorumtool": "true", "pgrep": pgrep, "zfs": f"echo disk {key}", "mv": "echo moved"}
+    programs = {"corosync-quorumtool": "true", "ps": f"echo {process}", "zfs": f"echo disk {key}", "mv": "echo moved"}
     for name, script in programs.items():
         shell.program(name, script)
 
