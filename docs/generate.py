@@ -48,6 +48,7 @@ from pvefleet.features.diagnosis.boot_check.report import BootCheckReport
 from pvefleet.features.diagnosis.changes.report import ChangesReport
 from pvefleet.features.diagnosis.logs.report import LogsReport
 from pvefleet.features.diagnosis.reboot_cause.report import RebootCauseReport
+from pvefleet.features.drill.report import DrillReport
 from pvefleet.features.guests.report import GuestListReport
 from pvefleet.features.ha.recover_report import RecoverReport
 from pvefleet.features.ha.report import HaGroupsReport, HaReport, HaRulesReport
@@ -63,7 +64,6 @@ from pvefleet.features.replication.report import (
     ReplicationReport,
     ScheduleReport,
 )
-from pvefleet.features.runbooks.drill_report import DrillReport
 from pvefleet.features.runbooks.report import LintReport, PaperReport, RehearsalReport, RunbookListReport, RunbookReport
 from pvefleet.features.snapshots.report import OrphansReport, SnapshotConfigReport, SnapshotListReport
 from pvefleet.features.status.check_report import CheckReport

@@ -105,9 +105,10 @@ def check(c, only="", waivers="", nagios=False, prometheus=None, quiet=False):
     """Run the complete daily health check.
 
     Checks status, configuration, keys, host names, services, certificates, links
-    and cluster design. Each finding has evidence, a fix and a code; see
-    pvefleet explain CODE. A waivers file records which findings are tolerated, by
-    whom, why and until when.
+    and cluster design, and whether every running guest would survive the loss
+    of its node. Each finding has evidence, a fix and a code; see pvefleet
+    explain CODE. A waivers file records which findings are tolerated, by whom,
+    why and until when.
     Exit codes: 0 healthy, 4 warnings, 5 critical, 11 unreachable, 13 unparsable.
 
       pvefleet cluster.check --only LNK,QUO

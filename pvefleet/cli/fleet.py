@@ -174,7 +174,7 @@ class Fleet:
         raw, facts = read()
         from pvefleet.model.authority import views_are_from_different_moments
 
-        if views_are_from_different_moments(facts):
+        if views_are_from_different_moments(facts) or follow_up_poll.has_met_a_replaced_file(raw):
             raw, facts = read()
         completed = follow_up_poll.with_missing_configs(raw, facts, ask)
         completed = follow_up_poll.with_advice_sections(completed, facts, ask)

@@ -71,7 +71,7 @@ VIEWS = {
     "PaperReport": "pvefleet.features.runbooks.print_view:print_paper",
     "LintReport": "pvefleet.features.runbooks.view:print_lint",
     "RehearsalReport": "pvefleet.features.runbooks.view:print_rehearsal",
-    "DrillReport": "pvefleet.features.runbooks.drill_view:print_drill",
+    "DrillReport": "pvefleet.features.drill.view:print_drill",
 }
 """The function that prints each report, by the report's ``kind``."""
 
@@ -79,7 +79,7 @@ PAGES = {
     "StatusReport": "pvefleet.features.status.html_view:status_page",
     "TimelineReport": "pvefleet.cli.views.timeline:timeline_page",
     "PaperReport": "pvefleet.features.runbooks.print_view:paper_page",
-    "DrillReport": "pvefleet.features.runbooks.drill_view:drill_page",
+    "DrillReport": "pvefleet.features.drill.view:drill_page",
     "RebootCauseReport": "pvefleet.features.diagnosis.reboot_cause.view:reboot_cause_page",
 }
 """The function that renders each report for ``--html``, by the report's ``kind``."""

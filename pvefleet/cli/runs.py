@@ -70,8 +70,9 @@ LIST_RUNS = pvefleet_step("list the runs", TaskCall("run.list"))
 
 def list_runs(fleet: Fleet) -> RunListReport:
     """Return all runs that have a journal on a node or on this workstation, newest first."""
-    known = journal_copies.read_runs(run_context_for(fleet))
-    rows = tuple(_row(known_run) for known_run in known.runs)
+    context = run_context_for(fleet)
+    known = journal_copies.read_runs(context)
+    rows = tuple(_with_activity(_row(known_run), context) for known_run in known.runs)
     listed = {known_run.header.id for known_run in known.runs}
     notes = [_orphan_lease_note(run, known) for run in sorted({held.run for held in known.leases} - listed)]
     unread = tuple(reason for _, reason in known.unread)
@@ -412,6 +413,11 @@ def left_nothing_behind(known: KnownRun) -> bool:
     """Check that a run left no half-done step and no temporary setting. False if this version cannot tell."""
     lanes = stored_lanes(known)
     return lanes is not None and run_report.leaves_nothing(known.entries, lanes)
+
+
+def _with_activity(row: RunRow, context: RunContext) -> RunRow:
+    is_open = row.state is RunState.RUNNING
+    return replace(row, is_active=journal_copies.is_active_locally(context.runs_dir, row.id)) if is_open else row
 
 
 def _row(known: KnownRun) -> RunRow:

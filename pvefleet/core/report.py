@@ -156,6 +156,11 @@ class ClusterReport:
         return ""
 
     @property
+    def task(self) -> str:
+        """The task of the report, if the fix of a finding leads there for details."""
+        return ""
+
+    @property
     def other_problem(self) -> str:
         """A clause that describes a problem that no finding reports."""
         return ""

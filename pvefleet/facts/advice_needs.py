@@ -22,12 +22,14 @@ from pvefleet.facts.guests.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.guests.room import HOST_RESOURCES, ROOM, STORAGE_ERRORS, STORAGE_STATES
 from pvefleet.facts.guests.tasks import GUEST_TASKS
 from pvefleet.facts.guests.unsynced_replicas import unsynced_replicas
+from pvefleet.facts.host.network import NETWORK
 from pvefleet.facts.host.services import BOOT_SECONDS, LOOP_JOURNALS, UNIT_JOURNALS, UNIT_STATES
 from pvefleet.facts.isolation import ISOLATION
 from pvefleet.facts.pve.ha import HA, HA_RECOVERIES
 from pvefleet.facts.pve.node_logins import NODE_LOGINS, TRANSFER_NETWORKS
 from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.facts.section import Section
+from pvefleet.facts.storage.boot_mounts import MANUAL_MOUNTS
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
@@ -180,9 +182,16 @@ def _lacks_corosync_after_a_boot(facts: ClusterFacts) -> bool:
     return any(machine.uptime < BOOT_SECONDS for machine in machines if machine)
 
 
+def _has_lost_a_link(facts: ClusterFacts) -> bool:
+    peers = (peer for node in facts.nodes if node.reach and node.reach.or_none for peer in node.reach.value.peers)
+    return any(len({link.connected for link in peer.links}) > 1 for peer in peers)
+
+
+REPAIR_LINK = AdviceNeed((NETWORK,), _has_lost_a_link)
 REPAIR_JOB = AdviceNeed((NODE_LOGINS, TRANSFER_NETWORKS, GUESTS, GUEST_CONFIGS, ZFS), _has_a_failing_job)
 REPAIR_START = AdviceNeed(
-    (GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, LOCAL_VOLUMES, HOST_RESOURCES, GUEST_TASKS), _has_a_failed_start
+    (GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, LOCAL_VOLUMES, HOST_RESOURCES, GUEST_TASKS, MANUAL_MOUNTS),
+    _has_a_failed_start,
 )
 REPAIR_MIGRATION = AdviceNeed(
     (*REPAIR_JOB.sections, *REPAIR_START.sections),
@@ -212,6 +221,7 @@ NEEDS = (
     *(POWER_ON_NODE, START_UNLOCKED_GUEST, RECONNECT_NODE, START_SERVICE, RUN_A_CHANGE),
     *(REPAIR_JOB, REPAIR_START, REPAIR_MIGRATION, REPAIR_BACKUP, REPAIR_STORAGE, SALVAGE_DATA, CONFIRM_OWED_GUEST),
     *(
+        REPAIR_LINK,
         FIND_OLD_VOLUMES,
         FIND_RECOVERED_GUESTS,
         FIND_CRASHED_GUESTS,

@@ -31,6 +31,13 @@ SCRIPT = facts_script([guest_configs.ALL_NODES_SOURCE])
 """The script that reads the configuration files of all nodes from one node."""
 
 
+def has_met_a_replaced_file(raw_facts: RawFacts) -> bool:
+    """Check for a read that has failed because pmxcfs replaced the file at that moment."""
+    readings = (outcome.value.answers.by_name.values() for outcome in raw_facts.outcomes if outcome.value)
+    errors = (answer.stderr for answers in readings for answer in answers if answer.exit)
+    return any(b"/etc/pve/" in error and b"Stale file handle" in error for error in errors)
+
+
 def with_missing_configs(raw_facts: RawFacts, facts: ClusterFacts, ask: Ask) -> RawFacts:
     """Return *raw_facts* with its missing guest configurations added."""
     source_node = _node_to_poll(facts) if guest_configs.GUEST_CONFIGS in raw_facts.sections else None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import getpass
 import os
 import secrets
+import shutil
 import socket
 import sys
 import time
@@ -69,6 +70,13 @@ class Environment:
     def has_program(self, name: str) -> bool:
         """Check whether a program called *name* exists in the directories where Proxmox VE installs its programs."""
         return any((Path(directory) / name).exists() for directory in ("/usr/bin", "/usr/sbin"))
+
+    def finds_program(self, name: str) -> bool:
+        """Check whether the user's ``PATH`` or a system directory has the program *name*."""
+        return (
+            self.has_program(name)
+            or shutil.which(name, path=f"{self.variables.get('PATH', '')}:/bin:/sbin") is not None
+        )
 
     def state_directory(self) -> Path:
         """Return the local directory for persistent state: ``PVEFLEET_STATE``, or else the user's state directory."""

@@ -22,10 +22,10 @@ from lab.pve.pmxcfs.store import Store
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.replay import recording
 from pvefleet.features.diagnosis.logs import command as logs
+from pvefleet.features.drill.predict import PastRecovery
 from pvefleet.features.ha.suspended_rules import SuspendedRule
 from pvefleet.features.recovery.backup.before_change import backup_program
 from pvefleet.features.runbooks import recovery_history_command
-from pvefleet.features.runbooks.drill import PastRecovery
 from tests.released import offered
 from tests.released.changes import CHANGES
 from tests.released.clusters import certificate

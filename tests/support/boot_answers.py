@@ -93,6 +93,11 @@ def boot_findings(world: World) -> Sequence[Finding]:
     return run_boot_check(world).findings
 
 
+def _guest_on_a_manual_mount(world: World) -> None:
+    world.ct(150, NODE, "onboot: 1\nmp0: /srv/data/share,mp=/share\n", status="running")
+    source_outputs(manual_mounts="/srv/data\n")(world)
+
+
 def _guest_without_onboot(world: Any) -> None:
     world.vm(150, NODE, "memory: 128\n", status="running")
 
@@ -124,4 +129,5 @@ CAUSES: dict[str, Cause] = {
     "BOT-E-0016": source_outputs(boot_keys="key prompt rpool/ROOT\nroot rpool/ROOT/pve-1\n"),
     "BOT-W-0017": source_outputs(boot_keys="key prompt tank/secret\nroot rpool/ROOT/pve-1\n"),
     "BOT-I-0018": _guest_without_onboot,
+    "BOT-W-0019": _guest_on_a_manual_mount,
 }

@@ -20,6 +20,9 @@ from tests.support.network import Network
 class WorldEnvironment(Environment):
     """A workstation whose clock agrees with the fixed clock of the nodes, so that no result depends on the date."""
 
+    def finds_program(self, name: str) -> bool:
+        return True
+
     def clock(self) -> float:
         return NOW
 

@@ -22,6 +22,9 @@ class StageEnvironment(Environment):
     stage: Stage
     set_by: float
 
+    def finds_program(self, name: str) -> bool:
+        return True
+
     def clock(self) -> float:
         """Return the wall-clock time."""
         return self.stage.now + self.set_by

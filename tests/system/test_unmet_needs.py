@@ -18,7 +18,6 @@ from pvefleet.core.errors import ExitCode
 from tests.advice.lab_backend import LabBackend
 from tests.advice.lab_cluster import TEMPLATE, LabCluster
 from tests.journeys.operator import Operator
-from tests.support.known_faults import known_fault
 from tests.support.labs import mark_lab_for_replacement, shared_lab
 from tests.system.conftest import FIRST_BLOCK, CommandResult
 
@@ -143,7 +142,6 @@ def test_status_only_advises_the_start_once_a_late_storage_is_mounted(cluster: L
     assert re.fullmatch(r"next: \S+ guest\.start 142", last_line(run(cluster, "cluster.status")))
 
 
-@known_fault("the boot check ignores the mounts of storages")
 def test_boot_check_reports_an_onboot_guest_whose_storage_was_mounted_by_hand(cluster: LabCluster) -> None:
     """No entry in /etc/fstab and no unit mounts the storage, so the start fails again at the next boot."""
     cluster.shell("pve01", f"{LATE_MOUNT}qm start 142")
@@ -161,7 +159,6 @@ def empty_certificates(cluster: LabCluster) -> None:
         cluster.wait_for("pve02", f"{TLS_HANDSHAKE} | grep 'no peer certificate'")
 
 
-@known_fault("the status does not check that pveproxy serves a certificate")
 @pytest.mark.usefixtures("empty_certificates")
 def test_status_reports_a_node_whose_certificate_is_an_empty_file(cluster: LabCluster) -> None:
     assert run(cluster, "cluster.status").exit != ExitCode.OK

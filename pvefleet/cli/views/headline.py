@@ -64,7 +64,7 @@ def headline(report: Any) -> Headline | None:
 
 def _of_cluster(report: ClusterReport) -> Headline:
     name = report.cluster or report.here or "no cluster"
-    advice = report.last_steps() or last_line(report.findings)
+    advice = report.last_steps() or last_line(report.findings, shown_by=report.task)
     if report.nodes_read == 0:
         text = f"no node could be read (0 of {report.nodes_total})"
         return Headline(Health.UNKNOWN, name, text, next=advice)

@@ -371,6 +371,8 @@ def print_runs(report: RunListReport, console: Console) -> None:
                 continue
             done, total = row.steps
             state = _PARTLY_UNDONE if row.not_undone else (row.state.words, "bad" if row.left else _style(row.state))
+            if row.is_active is not False:
+                state = ("active" if row.is_active else "active or interrupted", state[1])
             steps = f"{done}/{'?' if total is None else total}"
             left = (str(row.left), "bad") if row.left else ""
             rows.append([row.id, state, steps, left, _summary(row), row.owner])

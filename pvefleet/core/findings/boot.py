@@ -183,3 +183,11 @@ GUESTS_STAY_OFF = Kind(
         condition="To start a guest at boot",
     ),
 )
+
+MOUNT_NOT_AT_BOOT = Kind(
+    "BOT-W-0019",
+    "a guest needs a file system that no boot mounts",
+    "A guest that onboot or HA starts has a disk, a snippet or a bind mount on a file system that is mounted now. "
+    "Neither /etc/fstab nor an enabled unit mounts that file system, so the guest's start may fail after a boot.",
+    native_step("Add {mount} with the option nofail, on {subject}", "nano /etc/fstab", node="{subject}"),
+)

@@ -60,6 +60,7 @@ from pvefleet.core.findings import (  # noqa: F401
     storage,
     totem,
     unexplained_data,
+    workstation,
 )
 from pvefleet.core.findings.kind import Kind
 

@@ -162,7 +162,8 @@ HEALTH_UNKNOWN = Kind(
     "DSK-W-0017",
     "health of a disk or pool is unknown",
     "The query for one disk or ZFS pool failed, printed unknown output, or timed out on an overloaded node.",
-    pvefleet_step("Run the named command manually to see its error, or check again", TaskCall("cluster.check")),
+    manual_step("Run the named command on {subject} to see its error"),
+    pvefleet_step("Then check again", TaskCall("cluster.check")),
 )
 
 RAID_FAILED = Kind(

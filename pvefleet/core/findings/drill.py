@@ -76,3 +76,28 @@ STORAGE_LOST_WITH_NODE = Kind(
     manual_step("Move the disks to a storage that depends on no single node, or back the guests up elsewhere"),
     REPEAT_DRILL,
 )
+
+NO_COPY_ELSEWHERE = Kind(
+    "DRL-W-0009",
+    "running guest has no copy outside its node",
+    "No other node has access to the guest's disks, a replica of the disks, or a backup. The guest is lost if its "
+    "node's disks fail. Guests in backup_exempt are not reported.",
+    pvefleet_step("Replicate the guest, or back it up", TaskCall("replication.create {vmid} {node}")),
+)
+
+NODE_IS_NEEDED_FOR_QUORUM = Kind(
+    "DRL-W-0010",
+    "cluster would lose quorum with one node",
+    "If this node failed, no guest could start on the other nodes, and those with HA resources would reset themselves.",
+    pvefleet_step(
+        "Add a node or a QDevice to provide the missing votes", TaskCall("cluster.qdevice-setup IP --install")
+    ),
+)
+
+SURVIVAL_UNKNOWN = Kind(
+    "DRL-W-0011",
+    "it is unknown whether a guest would survive the loss of its node",
+    "The replicas, backups or settings that decide how a running guest would be recovered could not be read.",
+    manual_step("Repair the source that could not be read"),
+    REPEAT_DRILL,
+)

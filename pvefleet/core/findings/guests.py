@@ -13,7 +13,7 @@ OWNER_DISPUTED = Kind(
     "The cluster is split, and its partitions have different copies of pmxcfs (/etc/pve). If the guest was moved in "
     "one partition, both partitions may start it. When they rejoin, the quorate partition's copy replaces the other.",
     remark("Do not start the guest until the partitions have rejoined"),
-    pvefleet_step("Check where the guest is running", TaskCall("guest.list --guests {subject}")),
+    pvefleet_step("Find out why the cluster is split", TaskCall("cluster.status")),
 )
 
 RUNS_ON_SEVERAL_NODES = Kind(

@@ -227,8 +227,8 @@ GROUPS_AND_RULES_MIXED = Kind(
     "both HA groups and HA rules exist",
     "Both groups.cfg and rules.cfg have entries. HA rules cannot be changed until the groups have been migrated to "
     "rules.",
-    remark("The CRM migrates groups to rules automatically once every node runs Proxmox VE 9"),
-    pvefleet_step("Check the version of each node", TaskCall("cluster.nodes")),
+    manual_step("Bring every node online with Proxmox VE 9, so that the CRM migrates the groups to rules"),
+    pvefleet_step("Then check the rules", TaskCall("ha.rules")),
     acceptable=True,
 )
 
@@ -442,4 +442,12 @@ RULE_MOVES_GUEST_TO_UNFIT_NODE = Kind(
     accept_step("HAV-W-0042:{subject}", condition="To make the change anyway"),
     pvefleet_step("List the current rules", TaskCall("ha.rules")),
     acceptable=True,
+)
+
+HA_CANNOT_RECOVER = Kind(
+    "HAV-W-0043",
+    "HA cannot recover a guest",
+    "If the guest's node failed, HA would not start the guest on another node, or the start would fail.",
+    manual_step("Remove the obstacle, or waive this finding if the guest must stay on its node"),
+    pvefleet_step("Show what HA would do", TaskCall("ha.what-if --lost {node}")),
 )

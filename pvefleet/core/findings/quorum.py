@@ -66,7 +66,7 @@ JUST_BOOTED = Kind(
     "node has just booted",
     "The node's services are still starting. Corosync needs a few seconds to find the other nodes. HA can need three "
     "minutes, because the CRM waits for the lock of the previous master.",
-    pvefleet_step("Check again in a minute", TaskCall("cluster.status")),
+    pvefleet_step("Wait until the node has started", TaskCall("cluster.status --watch 10")),
     pvefleet_step("find its cause", TaskCall("node.why {subject}"), condition="If the reboot was not planned"),
     acceptable=True,
 )
@@ -120,6 +120,7 @@ QDEVICE_WITHOUT_VOTE = Kind(
     "QDevice is not casting a vote",
     "The QDevice is connected, but the QNetd server does not give its vote to this node's partition.",
     pvefleet_step("Check which partition gets the vote", TaskCall("cluster.qdevice-status")),
+    native_step("Read why on {subject}", "journalctl -u corosync-qdevice -n 50", node="{subject}"),
     acceptable=True,
 )
 

@@ -24,6 +24,7 @@ class RunRow:
         left: the number of temporary settings that have not been reverted yet.
         summary: the change, as a clause that begins with a verb; the command's name if this version cannot rebuild it.
         not_undone: if the state is ``undone``, the number of steps that have acted and could not be reverted.
+        is_active: whether the run's process is still at work; None if only another workstation can tell.
     """
 
     id: str
@@ -35,6 +36,7 @@ class RunRow:
     left: int
     summary: str = ""
     not_undone: int = 0
+    is_active: bool | None = False
 
 
 @dataclass(frozen=True, slots=True)

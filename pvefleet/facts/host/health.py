@@ -49,11 +49,12 @@ class LinkDrop:
 
 @dataclass(frozen=True, slots=True)
 class LinkTrouble:
-    """Link failures, retransmits and corosync starts in the log of the last hour, oldest first."""
+    """Link failures, retransmits and corosync starts in the log of the last hour, and the ends of link tests."""
 
     drops: tuple[LinkDrop, ...]
     retransmits: int
     starts: tuple[float, ...] = ()
+    tests: tuple[float, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,9 +122,12 @@ awk 'FILENAME ~ /known_hosts$/ {print "known", $2, $3; next} {print "own", $1, $
   /etc/ssh/ssh_host_*_key.pub /etc/pve/local/ssh_known_hosts
 """
 HOST_KEY_SOURCE = Source("host-key", _HOST_KEYS, 2, needs_pmxcfs=True, quick=True)
-_LINK_MESSAGES = """\
-{ journalctl -u corosync --since '1 hour ago' -o short-unix --no-pager || echo failed; } |
-  awk '$0 == "failed" { exit 1 } /host: [0-9]+ link: [0-9]+ is (down|up)|Retransmit List|Engine .* starting up/'
+LINK_TESTS = "/run/pvefleet-link-tests"
+"""The file in which ``cluster.test-link`` notes when it has unblocked a link."""
+_LINK_MESSAGES = f"""\
+[ ! -f {LINK_TESTS} ] || cat {LINK_TESTS}
+{{ journalctl -u corosync --since '1 hour ago' -o short-unix --no-pager || echo failed; }} |
+  awk '$0 == "failed" {{ exit 1 }} /host: [0-9]+ link: [0-9]+ is (down|up)|Retransmit List|Engine .* starting up/'
 """
 _KEY_FILES = r"""
 settings=$(sshd -T -C user=root,host=localhost,addr=127.0.0.1) || exit
@@ -228,7 +232,7 @@ def _names(text: str) -> tuple[ResolvedName, ...]:
 
 def _trouble(text: str) -> LinkTrouble:
     drops: list[LinkDrop] = []
-    starts: list[float] = []
+    starts, tests = list[float](), list[float]()
     down: dict[tuple[int, int], int] = {}
     retransmits = 0
     for line in text.splitlines():
@@ -245,8 +249,8 @@ def _trouble(text: str) -> LinkTrouble:
         elif "Retransmit List" in line:
             retransmits += 1
         elif at is not None:
-            starts.append(at)
-    return LinkTrouble(tuple(drops), retransmits, tuple(starts))
+            (tests if line.endswith(" link test") else starts).append(at)
+    return LinkTrouble(tuple(drops), retransmits, tuple(starts), tuple(tests))
 
 
 def _key_files(text: str) -> tuple[str, ...]:

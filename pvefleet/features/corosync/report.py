@@ -160,6 +160,7 @@ class CorosyncReport(ClusterReport):
     """
 
     scope = "corosync"
+    task = "cluster.corosync"
 
     config_version: int | None
     settings: tuple[Setting, ...]

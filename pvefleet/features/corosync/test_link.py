@@ -22,6 +22,7 @@ from pvefleet.engine.commands import Command
 from pvefleet.engine.lanes import Lane
 from pvefleet.engine.procedure import Procedure, Traits
 from pvefleet.engine.steps import ActionStep, Revert
+from pvefleet.facts.host.health import LINK_TESTS
 from pvefleet.features.corosync import change_checks
 from pvefleet.features.corosync.link_edit import link_numbers, link_port
 from pvefleet.features.corosync.sources.fallback import DROP_TABLE as _TABLE
@@ -54,7 +55,7 @@ END
 """
 _RESTORE = f"""\
 set -u
-nft delete table inet {_TABLE} 2>/dev/null
+nft delete table inet {_TABLE} 2>/dev/null && echo "$(date +%s).0 link test" >>{LINK_TESTS}
 ! nft list table inet {_TABLE} >/dev/null 2>&1 && systemctl stop {_UNIT}.timer 2>/dev/null
 true
 """

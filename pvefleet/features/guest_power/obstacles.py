@@ -33,7 +33,7 @@ from pvefleet.features.guest_power.other_site import held_link
 from pvefleet.features.guest_power.premise import Action, PowerGuest
 from pvefleet.features.guests.backup.other_site import UNREAD_HOLDS
 from pvefleet.features.guests.locks.kinds import HIBERNATED, unlock_advice
-from pvefleet.features.guests.placement.fit import Need
+from pvefleet.features.guests.placement.fit import Need, joined_obstacle
 from pvefleet.features.guests.placement.prerequisites import start_obstacles
 from pvefleet.features.guests.startup import startup_of
 from pvefleet.features.guests.steps import pending_imports
@@ -256,7 +256,7 @@ class _Judge:
         # Probing the storages and pools would take longer than most starts.
         ask(REPLICATION_CONFIG, LOCAL_VOLUMES, HOST_RESOURCES)
         with if_polled():
-            missing = next(start_obstacles(self._facts, guest), None)
+            missing = joined_obstacle(start_obstacles(self._facts, guest))
         if missing and missing.need is Need.VOLUME:
             ask(*COPY_READS)
         if missing:

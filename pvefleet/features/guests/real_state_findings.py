@@ -78,6 +78,8 @@ def real_state_findings(cluster: Cluster, only: Collection[tuple[str, int]] | No
 
 def _failed_start_finding(cluster: Cluster, node: str, start: FailedStart) -> Finding:
     # A healthy cluster.status does not pay for this import.
+    from pvefleet.features.guests.boot_mounts import manual_mounts
+    from pvefleet.features.guests.placement.fit import joined_obstacle
     from pvefleet.features.guests.placement.prerequisites import returned_need, start_obstacles
 
     kind, noun = (ObjectKind.VM, "VM") if start.type == "qemu" else (ObjectKind.CONTAINER, "CT")
@@ -85,14 +87,17 @@ def _failed_start_finding(cluster: Cluster, node: str, start: FailedStart) -> Fi
     message = f"onboot {noun} {start.vmid} on {node} failed to start: {error}"
     evidence = [*(line for line in start.errors if not line.endswith(error)), f"task {start.upid}"]
     fix, guest = ONBOOT_START_FAILED.fix, cluster.guests_by_vmid.get(start.vmid)
-    cause = next(start_obstacles(cluster, guest), None) if guest else None
+    cause = joined_obstacle(start_obstacles(cluster, guest)) if guest else None
     if cause:
         evidence.insert(0, cause.as_cause_of(error))
         fix = tuple(
             dict.fromkeys((*cause.fix, pvefleet_step("Then start the guest", TaskCall("guest.start", start.vmid))))
         )
     elif guest and (need := returned_need(cluster, guest, error)):
-        evidence.insert(0, f"the cause has ended: {need} is available now, and must be so earlier at the next boot")
+        outlook = "the start fails again if it is late at the next boot"
+        if mounts := listed(sorted(manual_mounts(cluster, guest))):
+            outlook = f"the next boot will bring the fault back, because {mounts} is not in /etc/fstab"
+        evidence.insert(0, f"the cause has ended: {need} is available now, but {outlook}")
         return ONBOOT_START_FAILED.finding(str(start.vmid), message, evidence)
     failed_at = _failed_start_times(cluster, node, start.vmid)
     # Only its debug log shows why a container does not start.

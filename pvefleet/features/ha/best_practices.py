@@ -254,13 +254,20 @@ def _storage_findings(cluster: Cluster, protected: Sequence[_StartedResource]) -
             )
             message = f"storage {name} is not enabled on {_describe_affected(left_out, users)}"
             yield GUEST_BOUND_TO_ITS_NODE.finding(
-                name, message, fix=fix, node=users[0].guest.node, nodes=",".join(nodes)
+                name,
+                message,
+                fix=fix,
+                affected=_vmids(left_out, users),
+                node=users[0].guest.node,
+                nodes=",".join(nodes),
             )
         if down := [node for node in sorted(needed_on & enabled_on) if node in working and name not in working[node]]:
             message = f"storage {name} is not active on {_describe_affected(down, users)}"
             check = "pvesm status --storage {subject}; journalctl -u pvestatd -n 50"
             step = native_step("Check the storage on {node}", check, node="{node}")
-            yield GUEST_BOUND_TO_ITS_NODE.finding(name, message, fix=(step,), node=down[0])
+            yield GUEST_BOUND_TO_ITS_NODE.finding(
+                name, message, fix=(step,), affected=_vmids(down, users), node=down[0]
+            )
 
 
 def _mapping_findings(cluster: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
@@ -284,8 +291,9 @@ def _mapping_findings(cluster: Cluster, protected: Sequence[_StartedResource]) -
                 name,
                 f"resource mapping {name} has no device on {_describe_affected(missing_on, users)}",
                 fix=fix,
+                affected=_vmids(missing_on, users),
                 name=f"with-{name}",
-                guests=",".join(str(resource.guest.vmid) for resource in users if resource.other_nodes & missing_on),
+                guests=",".join(map(str, _vmids(missing_on, users))),
                 nodes="/".join(sorted(available_on)),
             )
 
@@ -328,6 +336,10 @@ def _describe_affected(nodes: Collection[str], users: Sequence[_StartedResource]
     """Describe *nodes* and the guests that HA may start on them."""
     affected = [resource for resource in users if resource.other_nodes.intersection(nodes)]
     return f"{listed(sorted(nodes))}, where HA may start {_names(affected)}"
+
+
+def _vmids(nodes: Collection[str], users: Sequence[_StartedResource]) -> list[int]:
+    return [resource.guest.vmid for resource in users if resource.other_nodes.intersection(nodes)]
 
 
 def _names(guests: Sequence[_StartedResource]) -> str:

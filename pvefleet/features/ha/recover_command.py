@@ -12,7 +12,13 @@ from pvefleet.engine.reports.runs import PlanReport, RunReport
 from pvefleet.features.ha import guest_journal
 from pvefleet.features.ha.manage_resources import RemoveGuests
 from pvefleet.features.ha.recover import RecoverGuest
-from pvefleet.features.ha.recover_diagnosis import READS, StuckResource, diagnose_resource, stuck_reasons
+from pvefleet.features.ha.recover_diagnosis import (
+    READS,
+    StuckResource,
+    diagnose_resource,
+    repairs_before_start,
+    stuck_reasons,
+)
 from pvefleet.features.ha.recover_methods import REMOVE, recovery_methods
 from pvefleet.features.ha.recover_report import HaRecoveryMethod, RecoverReport
 from pvefleet.features.ha.status_findings import manager_findings
@@ -67,6 +73,7 @@ def _report(
         reasons=tuple(stuck_reasons(cluster, resource)) if methods else (),
         journal=guest_journal.recent_errors(journal_texts) if methods else (),
         ways=tuple(methods),
+        repairs=repairs_before_start(cluster, resource),
     )
 
 

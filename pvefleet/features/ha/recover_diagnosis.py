@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from pvefleet.core.advice import fix_text
+from pvefleet.core.advice import Fix
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import with_program_name
 from pvefleet.facts.base import QUORUM
@@ -15,7 +15,7 @@ from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA
 from pvefleet.features.guests.listing import match_guests
 from pvefleet.features.guests.locks.kinds import unlock_advice
-from pvefleet.features.guests.placement.fit import Doubt
+from pvefleet.features.guests.placement.fit import Doubt, joined_obstacle, unmet_needs
 from pvefleet.features.guests.placement.node_fit import can_recover, needs_of
 from pvefleet.features.guests.placement.prerequisites import start_obstacles
 from pvefleet.features.guests.selector import parse
@@ -177,6 +177,12 @@ def _blocker_and_data_loss(cluster: Cluster, guest: Guest, target: str) -> tuple
     return ("", bool(requirements.disks)) if fit.may_try else (fit.why, False)
 
 
+def repairs_before_start(cluster: Cluster, resource: StuckResource) -> Fix:
+    """Return the repairs without which the guest of a resource in error state does not start."""
+    unmet = joined_obstacle(start_obstacles(cluster, resource.guest)) if resource.state == "error" else None
+    return tuple(step.map(with_program_name) for step in unmet.fix) if unmet else ()
+
+
 def stuck_reasons(cluster: Cluster, resource: StuckResource) -> Iterator[str]:
     """Yield a clause for each cause of the resource's problem that the cluster's state shows."""
     if resource.state == "recovery":
@@ -195,7 +201,7 @@ def stuck_reasons(cluster: Cluster, resource: StuckResource) -> Iterator[str]:
     if resource.guest.known_lock:
         unlock = unlock_advice(cluster, resource.guest).hint
         yield f"the guest is locked ({resource.guest.known_lock}) and cannot start; {unlock}"
-    if obstacle := next(start_obstacles(cluster, resource.guest), None):
-        yield f"{obstacle.why}. {with_program_name(fix_text(obstacle.fix))}".rstrip(". ")
+    for obstacle in unmet_needs(start_obstacles(cluster, resource.guest)):
+        yield obstacle.why
     if resource.failed_nodes:
         yield f"the guest failed to start on {', '.join(resource.failed_nodes)}"

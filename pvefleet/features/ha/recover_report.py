@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from pvefleet.core.advice import Fix
 from pvefleet.core.report import ClusterReport
 
 
@@ -36,6 +37,7 @@ class RecoverReport(ClusterReport):
         reasons: one clause for each cause that the cluster's state shows.
         journal: the error messages of HA and of the guest's tasks, oldest first, as ``TIME NODE MESSAGE``.
         ways: the recovery methods, the least disruptive first; empty if there is nothing to recover.
+        repairs: what must be repaired before the guest can start.
     """
 
     guest: str
@@ -45,6 +47,7 @@ class RecoverReport(ClusterReport):
     reasons: tuple[str, ...]
     journal: tuple[str, ...]
     ways: tuple[HaRecoveryMethod, ...]
+    repairs: Fix = ()
 
     @property
     def other_problem(self) -> str:

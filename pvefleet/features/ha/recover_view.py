@@ -13,6 +13,7 @@ from pvefleet.cli.views.findings import print_findings
 from pvefleet.cli.views.heading import print_heading
 from pvefleet.cli.views.prompt import ask_text
 from pvefleet.cli.views.untrusted_text import sanitized
+from pvefleet.core.advice import fix_parts
 from pvefleet.core.findings.ha import NO_CRM_MASTER
 from pvefleet.core.program import PROGRAM
 from pvefleet.features.ha.recover_report import RecoverReport
@@ -40,6 +41,11 @@ def print_recover(report: RecoverReport, console: Console) -> None:
         console.print(Text(f"HA has not recovered the resource yet. Check the progress: {PROGRAM} ha.status"))
     elif not report.ways:
         console.print(Text("The HA resource is not in error or recovery state. There is nothing to recover.", "good"))
+    if report.repairs:
+        console.print(Text("Repair the cause first, or the guest fails to start again.", "title"))
+        for text, is_command in fix_parts(report.repairs):
+            console.print(Text(f"  {text}", "hint") if is_command else Text(text), soft_wrap=is_command)
+        console.print()
     for method in report.ways:
         console.print(Text.assemble((f"{method.name or '-':<{_INDENT}}", "title"), method.does))
         console.print(indented(Text(f"impact: {method.costs}"), _INDENT))

@@ -60,6 +60,7 @@ class QdeviceReport(ClusterReport):
     """
 
     scope = "the QDevice"
+    task = "cluster.qdevice-status"
 
     qdevice: QdeviceRow | None
     nodes: tuple[QdeviceNodeRow, ...]

@@ -39,6 +39,7 @@ from pvefleet.core.findings.replication import (
 from pvefleet.core.formatting import count, span, utc_time
 from pvefleet.core.grouping import grouped
 from pvefleet.core.task_call import TaskCall
+from pvefleet.features.guests.replicas.coverage import free_replica_target
 from pvefleet.features.guests.replicas.lost_disks import datasets_of_guest, lost_disk_findings, without_disks
 from pvefleet.features.replication.report import JobRow, JobState, NextRun
 from pvefleet.features.replication.rows import try_parse_schedule, why_job_cannot_run
@@ -127,7 +128,7 @@ def source_findings(cluster: Cluster) -> Iterator[Finding]:
         yield from unread_source_findings(node, node.replication_readings)
 
 
-def configuration_findings(view: ReplicationView) -> Iterator[Finding]:
+def configuration_findings(cluster: Cluster, view: ReplicationView) -> Iterator[Finding]:
     """Yield the problems that are evident from replication.cfg and the guest list alone."""
     for job in view.jobs:
         node = view.node_of(job.guest) or None
@@ -139,7 +140,7 @@ def configuration_findings(view: ReplicationView) -> Iterator[Finding]:
         if reason and not job.disabled and job.remove_job is None:
             message = f"replication job {job.id} can never run: {reason}"
             wrong_target = job.target == node or (view.nodes is not None and job.target not in view.nodes)
-            fix: Fix = _WRONG_TARGET if wrong_target else _WRONG_SCHEDULE
+            fix: Fix = (*_replica_elsewhere(cluster, job), *_WRONG_TARGET) if wrong_target else _WRONG_SCHEDULE
             yield JOB_CAN_NEVER_RUN.finding(job.id, message, [_config_line(job)], fix=fix)
         if job.source is None:
             fix = () if node else (pvefleet_step("Find out which node the guest is on", TaskCall("guest.list")),)
@@ -155,10 +156,21 @@ def configuration_findings(view: ReplicationView) -> Iterator[Finding]:
         elif job.disabled:
             target = effective_target(view, job)
             message = f"replication job {job.id} to {target} is disabled"
-            fix = _KEEP_DISABLED if _is_offline(view, target) or _is_isolated(view, target) else ()
-            fix = _TARGET_REMOVED if view.nodes is not None and target not in view.nodes else fix
+            fix = ()
+            if view.nodes is not None and target not in view.nodes:
+                fix = (*_replica_elsewhere(cluster, job), *_TARGET_REMOVED)
+            elif _is_offline(view, target) or _is_isolated(view, target):
+                fix = (*_KEEP_DISABLED, *_replica_elsewhere(cluster, job, condition="If {node} stays down for long"))
             yield JOB_DISABLED.finding(job.id, message, [_config_line(job)], fix=fix, node=target)
     yield from _schedule_findings(view)
+
+
+def _replica_elsewhere(cluster: Cluster, job: ReplicationJob, condition: str = "") -> Fix:
+    """Return the step that gives the job's guest a replica again, if it has lost its last one and a node is free."""
+    if not (node := free_replica_target(with_advice_facts(cluster).replication, job.guest)):
+        return ()
+    text = f"{'give' if condition else 'Give'} guest {job.guest} a new replica on {node}"
+    return (pvefleet_step(text, TaskCall("replication.create", job.guest, node), condition=condition),)
 
 
 def _config_line(job: ReplicationJob) -> str:
@@ -315,11 +327,12 @@ def _failure_findings(cluster: Cluster, view: ReplicationView, rows: Sequence[Jo
 
 def _cause(cluster: Cluster, row: JobRow) -> Obstacle | None:
     # A healthy cluster.status does not pay for this import.
+    from pvefleet.features.guests.placement.fit import joined_obstacle
     from pvefleet.features.guests.placement.prerequisites import replication_obstacles
 
     if not (row.job and row.source):
         return None
-    return next(replication_obstacles(with_advice_facts(cluster), JobPlace(row.job, row.source, row.target)), None)
+    return joined_obstacle(replication_obstacles(with_advice_facts(cluster), JobPlace(row.job, row.source, row.target)))
 
 
 def _age(row: JobRow) -> str:

@@ -19,7 +19,7 @@ _SHOWN_IN_TABLE = frozenset({JOB_BEING_REMOVED, JOB_DISABLED, JOB_REMOVAL_STUCK}
 def replication_list(cluster: Cluster) -> ReplicationListReport:
     """Build the ``replication.list`` report: the configured jobs, and problems with their configuration."""
     view = cluster.replication
-    config_findings = [*file_findings(cluster), *configuration_findings(view)]
+    config_findings = [*file_findings(cluster), *configuration_findings(cluster, view)]
     findings = [
         *unreachable_node_findings(cluster, cluster.membership),
         *(finding for finding in config_findings if finding.code not in _SHOWN_IN_TABLE),

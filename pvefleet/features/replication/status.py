@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from datetime import datetime
 from typing import TYPE_CHECKING
 
 from pvefleet.core.advice import Fix
@@ -20,12 +21,20 @@ from pvefleet.core.findings.replication import (
     REPLICATION_STATE_UNKNOWN,
     REPLICATION_TARGET_OFFLINE,
 )
+from pvefleet.core.formatting import utc_time
 from pvefleet.facts.observation import ProblemKind, polled
 from pvefleet.features.guests.backup.hold_findings import held_guest_findings
 from pvefleet.features.guests.replicas.coverage import coverage_findings
 from pvefleet.features.guests.rescue_findings import advice_for_jobs, with_way_back
 from pvefleet.features.replication.findings import configuration_findings, file_findings, job_findings, source_findings
-from pvefleet.features.replication.report import JobRow, JobState, JobStateCount, ReplicationReport, ReplicationSummary
+from pvefleet.features.replication.report import (
+    JobRow,
+    JobState,
+    JobStateCount,
+    NextRun,
+    ReplicationReport,
+    ReplicationSummary,
+)
 from pvefleet.features.replication.rows import job_rows
 from pvefleet.features.reporting.fields import common_fields, sort_by_severity
 from pvefleet.model.cluster import Cluster
@@ -151,11 +160,11 @@ def _findings(
     power_on = tuple(power_on_findings(cluster))
     explained = _explained_by_nodes(cluster, view, power_on)
     unsalvaged = {
-        (vmid, node): with_way_back(cluster, finding, vmid=vmid, node=node)
+        (vmid, node): _with_next_attempt(with_way_back(cluster, finding, vmid=vmid, node=node), rows)
         for (vmid, node), finding in unsalvaged_findings(cluster).items()
         if vmids is None or vmid in vmids
     }
-    about_jobs = (*job_findings(cluster, view, rows, rpo_seconds=rpo_seconds), *configuration_findings(view))
+    about_jobs = (*job_findings(cluster, view, rows, rpo_seconds=rpo_seconds), *configuration_findings(cluster, view))
     about_jobs = tuple(_with_rescue_advice(cluster, view, about_jobs, unsalvaged))
     return sort_by_severity(
         [
@@ -167,6 +176,19 @@ def _findings(
             *coverage_findings(view, ha, allowed_nodes_by_sid(ha) if ha else {}, cluster.subject),
         ]
     )
+
+
+def _with_next_attempt(finding: Finding, rows: Sequence[JobRow]) -> Finding:
+    """Return a finding about a job that would overwrite data, with the time that is left."""
+    row = next((row for row in rows if row.job == finding.subject), None)
+    if row is None or not row.next_run:
+        return finding
+    when = (
+        "is due now"
+        if row.next is NextRun.DUE
+        else f"is at {utc_time(datetime.fromisoformat(row.next_run).timestamp())}"
+    )
+    return replace(finding, evidence=(f"the job's next attempt {when}", *finding.evidence))
 
 
 def _with_rescue_advice(

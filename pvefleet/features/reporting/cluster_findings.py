@@ -6,7 +6,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.membership import Membership
 from pvefleet.model.network.isolation import isolation_findings
-from pvefleet.model.network.links import link_findings, link_rows
+from pvefleet.model.network.links import explained_link_findings
 from pvefleet.model.nodes.health import node_findings, pmxcfs_connection_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 from pvefleet.model.quorum.config_consistency import config_findings
@@ -25,5 +25,5 @@ def cluster_findings(cluster: Cluster, members: Membership) -> list[Finding]:
         *node_findings(cluster),
         *pmxcfs_connection_findings(cluster),
         *config_findings(cluster, members),
-        *link_findings(members, link_rows(cluster, members)),
+        *explained_link_findings(cluster, members),
     ]

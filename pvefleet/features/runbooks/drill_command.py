@@ -19,14 +19,14 @@ from pvefleet.engine import journal_copies
 from pvefleet.engine.planning import plan_reads
 from pvefleet.facts.backup.jobs import BACKUP_JOBS
 from pvefleet.facts.section import Section
+from pvefleet.features.drill import predict as analysis
+from pvefleet.features.drill.report import DrillReport
 from pvefleet.features.guests.sources.trials import RESTORE_TESTS
 from pvefleet.features.recovery.guest_restore.choice import Choice
 from pvefleet.features.recovery.guest_restore.choice_command import find_backups
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.features.recovery.guest_restore.procedure import RestoreGuests
 from pvefleet.features.recovery.guest_restore.takeover_command import parse_source, read_source_guests
-from pvefleet.features.runbooks import drill as analysis
-from pvefleet.features.runbooks.drill_report import DrillReport
 from pvefleet.features.runbooks.drill_site import predict_site_recovery
 from pvefleet.features.runbooks.recovery_history_command import last_failovers, last_rehearsals
 from pvefleet.transport.fanout import start_in_background

@@ -16,6 +16,9 @@ from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.findings.kind import Kind, PlaceholderValue
 from pvefleet.core.formatting import listed
 from pvefleet.core.objectives import GuestObjectives
+from pvefleet.features.drill import fixes
+from pvefleet.features.drill import predict as drill
+from pvefleet.features.drill.report import DrillMethod, DrillReport, GuestDrill, GuestListSource, LostSite
 from pvefleet.features.guests.backup.restore_tests import last_test_of_config
 from pvefleet.features.guests.placement.node_fit import can_start
 from pvefleet.features.guests.placement.target_node import target_node
@@ -26,9 +29,6 @@ from pvefleet.features.recovery.guest_restore.decide import Decision, decide_res
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions
 from pvefleet.features.recovery.guest_restore.placement import needs_after_restore
 from pvefleet.features.reporting.fields import common_fields
-from pvefleet.features.runbooks import drill
-from pvefleet.features.runbooks import drill_fixes as fixes
-from pvefleet.features.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, GuestListSource, LostSite
 from pvefleet.features.status.guest_objectives import checked_guests
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.restore_points import node_listings, restore_points

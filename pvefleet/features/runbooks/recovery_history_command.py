@@ -13,7 +13,7 @@ from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.reports.runs import RunState
 from pvefleet.engine.run_effects import effect_of
 from pvefleet.engine.timeline import unix_time
-from pvefleet.features.runbooks.drill import PastRecovery
+from pvefleet.features.drill.predict import PastRecovery
 from pvefleet.transport.environment import Environment
 
 FORMAT = 1

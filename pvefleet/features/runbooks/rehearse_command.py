@@ -27,8 +27,8 @@ from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.timeline import unix_time
+from pvefleet.features.drill.predict import PastRecovery
 from pvefleet.features.runbooks import recovery_history_command
-from pvefleet.features.runbooks.drill import PastRecovery
 from pvefleet.features.runbooks.filling import applies_to_cluster
 from pvefleet.features.runbooks.lab_command import RehearsalLab, open_lab
 from pvefleet.features.runbooks.lab_model import model_lab

@@ -78,7 +78,7 @@ class CreateSnapshots(Procedure[Premise]):
 
     name = "snapshot.create"
     extra_reads = frozenset({QUORUM, VOLUMES})
-    traits = Traits(stops_all=False, status_task="guest.list")
+    traits = Traits(stops_all=False, status_task="snapshot.list")
 
     guests: str
     snapshot: str

@@ -58,7 +58,7 @@ class SnapshotDeletion(Procedure[Premise]):
     """
 
     extra_reads = frozenset({QUORUM})
-    traits = Traits(stops_all=False, status_task="guest.list", next_task="snapshot.list")
+    traits = Traits(stops_all=False, status_task="snapshot.list", next_task="snapshot.list")
 
     guests: str
     on: tuple[str, ...] = ()

@@ -25,7 +25,7 @@ from pvefleet.features.guests.backup.backups import (
     job_coverage,
     oldest_listing_time,
 )
-from pvefleet.features.guests.placement.fit import Obstacle
+from pvefleet.features.guests.placement.fit import Obstacle, joined_obstacle
 from pvefleet.features.guests.placement.prerequisites import backup_obstacles
 from pvefleet.features.reporting.fields import cluster_name
 from pvefleet.features.snapshots.listing import snapshot_origin
@@ -90,8 +90,8 @@ class _Checks:
                 target = f" to {attempt.storage}" if attempt.storage else ""
                 line = f"{what} on {node_name}{target}, {span(max(0, now - attempt.ended))} ago: {attempt.error}"
                 arguments = _vzdump(guest, attempt.storage)
-                if cause := next(
-                    backup_obstacles(with_advice_facts(cluster), guest, attempt.storage, attempt.error), None
+                if cause := joined_obstacle(
+                    backup_obstacles(with_advice_facts(cluster), guest, attempt.storage, attempt.error)
                 ):
                     yield _lasting_failure(cluster, guest, cause, line, arguments)
                 else:

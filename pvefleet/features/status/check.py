@@ -3,26 +3,34 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from operator import attrgetter, itemgetter
 
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
+from pvefleet.core.findings.architecture import TWO_NODES_WITHOUT_QDEVICE
 from pvefleet.core.findings.backups import NO_BACKUP_JOB
 from pvefleet.core.findings.catalogue import CATALOGUE
+from pvefleet.core.findings.drill import NO_COPY_ELSEWHERE, NODE_IS_NEEDED_FOR_QUORUM, SURVIVAL_UNKNOWN
 from pvefleet.core.findings.ha import GUEST_BOUND_TO_ITS_NODE
 from pvefleet.core.findings.health import SERVICE_DOWN
+from pvefleet.core.findings.node import NODE_OVERLOADED
+from pvefleet.core.findings.output import SOURCE_UNREAD
 from pvefleet.core.findings.replication import NOT_REPLICATED
 from pvefleet.core.objectives import NO_OBJECTIVES, GuestObjectives
 from pvefleet.core.subject import normalize_subject
 from pvefleet.core.task_call import TaskCall
+from pvefleet.facts.backup.backups import BACKUP_LIST
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
+from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.ceph import CEPH
+from pvefleet.facts.storage.zfs import ZFS
 from pvefleet.features.certificates.checks import certificate_findings
 from pvefleet.features.certificates.sources.certificates import CERTIFICATES
 from pvefleet.features.diagnosis.sources.block_devices import BLOCK_DEVICES
@@ -45,6 +53,7 @@ from pvefleet.features.status.other_sites import other_site_findings
 from pvefleet.features.status.reports import status_findings
 from pvefleet.features.status.sections import STATUS_SECTIONS
 from pvefleet.features.status.stale_locks import stale_lock_findings
+from pvefleet.features.status.survival_checks import survival_findings
 from pvefleet.model.ceph import faults as ceph_faults
 from pvefleet.model.ceph import health as ceph_health
 from pvefleet.model.cluster import Cluster
@@ -63,7 +72,6 @@ def all_checks(
         HealthCheck(lambda cluster: status_findings(cluster, cluster.membership, rpo_seconds=rpo_seconds)),
         HealthCheck(release_findings),
         HealthCheck(_guest_findings),
-        HealthCheck(best_practice_findings),
         HealthCheck(ceph_health.noout_findings),
         HealthCheck(ceph_faults.fault_findings),
         *host_health_checks.NETWORK_CHECKS,
@@ -76,9 +84,16 @@ def all_checks(
         *backup_checks(objectives, is_waived),
         HealthCheck(unexplained_data_findings, reads=(GUEST_VOLUMES, GUEST_CONFIGS, REPLICATION), area="DAT"),
         HealthCheck(lambda cluster: other_site_findings(cluster) if cluster.standbys else ()),
-        HealthCheck(topology_findings),
         HealthCheck(health_findings),
         HealthCheck(certificate_findings),
+        # What is broken now comes before what a failure would cost.
+        HealthCheck(best_practice_findings),
+        HealthCheck(
+            partial(survival_findings, objectives=objectives, is_waived=is_waived),
+            reads=(GUEST_CONFIGS, REPLICATION, ZFS, ROOM, BACKUP_LIST),
+            area="DRL",
+        ),
+        HealthCheck(topology_findings),
     )
 
 
@@ -95,6 +110,7 @@ def check_report(
     waivers: Sequence[Waiver] = (),
     rpo_seconds: float | None = None,
     objectives: GuestObjectives = NO_OBJECTIVES,
+    of_workstation: Sequence[Finding] = (),
 ) -> CheckReport:
     """Return the report with every finding; waived findings are listed separately.
 
@@ -104,6 +120,7 @@ def check_report(
         waivers: a waiver that had expired on the day of the facts is not applied.
         rpo_seconds: the maximum age of a replica; None if the age is not checked.
         objectives: the objectives for backups and snapshots.
+        of_workstation: the findings about the host that runs the check.
     """
     for wanted in only:
         if not wanted or not any(entry.code.startswith(wanted) for entry in CATALOGUE):
@@ -118,7 +135,7 @@ def check_report(
     checks = all_checks(rpo_seconds, objectives, lambda code, vmid: (code, str(vmid)) in valid)
     found = [finding for check in checks for finding in check.run(cluster)]
     # Several checks read the same source, and each reports its failure.
-    found += source_findings(cluster)
+    found += (*source_findings(cluster), *of_workstation)
     found = list(dict.fromkeys(adjust_for_overload(cluster, [*found, *source_timeout_findings(cluster, found)])))
     explained = ceph_faults.explained_timeouts(cluster)
     found = [finding for finding in found if finding not in explained]
@@ -158,14 +175,21 @@ def _guest_findings(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _without_duplicates(findings: Sequence[Finding]) -> Sequence[Finding]:
-    """Drop the findings about stopped services and unreplicated guests that a finding about HA already covers."""
+    """Drop the findings about stopped services, unprotected guests and votes that another finding covers."""
     about_ha = [finding for finding in findings if finding.code.startswith("HAV")]
     on_node = {(finding.subject, unit) for finding in about_ha for unit in finding.affected}
-    bound = {vmid for finding in about_ha if finding.code == GUEST_BOUND_TO_ITS_NODE for vmid in finding.affected}
+    unprotected = (finding for finding in findings if finding.code in (GUEST_BOUND_TO_ITS_NODE, NO_COPY_ELSEWHERE))
+    bound = {vmid for finding in unprotected for vmid in finding.affected}
+    is_unread = any(finding.code in (NODE_OVERLOADED, SOURCE_UNREAD) for finding in findings)
+    lacks_vote = any(finding.code.startswith((TWO_NODES_WITHOUT_QDEVICE, "QDV-W", "QDV-E")) for finding in findings)
 
     def is_covered(finding: Finding) -> bool:
         if finding.code == SERVICE_DOWN:
             return any((finding.subject, unit) in on_node for unit in finding.affected)
+        if finding.code == SURVIVAL_UNKNOWN:
+            return is_unread
+        if finding.code == NODE_IS_NEEDED_FOR_QUORUM:
+            return lacks_vote
         return finding.code == NOT_REPLICATED and bool(finding.affected) and bound.issuperset(finding.affected)
 
     return [finding for finding in findings if not is_covered(finding)]

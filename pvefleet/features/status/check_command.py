@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 
 from pvefleet.cli import other_clusters
 from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import ExitCode, InventoryError, PvefleetError, UsageError
+from pvefleet.core.finding import Finding
 from pvefleet.facts.agent.alerts import WAIVERS_FILE
 from pvefleet.facts.section import Section
 from pvefleet.features.status.check import check_report, checked_sections
@@ -16,6 +18,7 @@ from pvefleet.features.status.metrics_command import write_metrics
 from pvefleet.features.status.nagios import NagiosReport, nagios_report, nagios_unknown
 from pvefleet.features.status.suspects_command import with_suspects
 from pvefleet.features.status.waivers_command import load_waivers
+from pvefleet.features.status.workstation_command import workstation_findings
 from pvefleet.model.cluster import Cluster
 from pvefleet.transport.environment import expand_path
 from pvefleet.transport.paths import project_root, require_hosts_toml
@@ -48,7 +51,10 @@ def check(
             return nagios_report(run_checks(fleet, only=only, waivers=waivers)[1])
         except PvefleetError as error:
             return nagios_unknown(error)
-    cluster, report = run_checks(fleet, only=only, waivers=waivers)
+    # A monitoring host is not where an emergency is handled.
+    is_workstation = bool(fleet.nodes) and prometheus is None
+    here = list(workstation_findings(fleet)) if is_workstation else []
+    cluster, report = run_checks(fleet, only=only, waivers=waivers, of_workstation=here)
     if prometheus == _STDOUT:
         return TextReport(tuple(metrics_text(cluster, report).splitlines()), report.exit_code)
     if prometheus:
@@ -73,7 +79,7 @@ def _validate_output_options(*, nagios: bool, prometheus: str | None, quiet: boo
 
 
 def run_checks(
-    fleet: Fleet, *extra_sections: Section, only: str = "", waivers: str = ""
+    fleet: Fleet, *extra_sections: Section, only: str = "", waivers: str = "", of_workstation: Sequence[Finding] = ()
 ) -> tuple[Cluster, CheckReport]:
     """Return the facts and the report.
 
@@ -90,6 +96,7 @@ def run_checks(
         waivers=known,
         rpo_seconds=fleet.policy.rpo_seconds,
         objectives=fleet.policy.guest_objectives,
+        of_workstation=of_workstation,
     )
 
 

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-__lazy_modules__ = ["pvefleet.features.guests.backup"]
+__lazy_modules__ = [
+    "pvefleet.features.certificates",
+    "pvefleet.features.certificates.sources",
+    "pvefleet.features.guests.backup",
+]
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -13,6 +17,9 @@ from pvefleet.core.findings.guests import IMPORT_PENDING
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.room import STORAGE_STATES
 from pvefleet.facts.section import Section
+from pvefleet.features.certificates import checks
+from pvefleet.features.certificates.sources import certificates
+from pvefleet.features.certificates.sources.handshake import FAILED_HANDSHAKE
 from pvefleet.features.diagnosis.host_health.hung_mounts import has_blocked_storage, needs_storage_query
 from pvefleet.features.diagnosis.host_health.services import is_status_daemon_running
 from pvefleet.features.diagnosis.sources.silent_tasks import SILENT_TASKS
@@ -28,26 +35,30 @@ from pvefleet.features.status.stale_locks import suspected_locks, without_new_lo
 from pvefleet.features.status.suspects_command import with_suspects
 from pvefleet.model.advice.advice_facts import only_for_advice
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.services import ServiceState
 
 
 def complete_status(fleet: Fleet, cluster: Cluster, standbys: tuple[Cluster, ...] = ()) -> StatusReport:
     """Return the report for the first poll. Poll again if a suspected fault must be confirmed."""
-    for_storage = _storage_sections(cluster)
+    for_storage, without_tls = _storage_sections(cluster), _nodes_without_tls(cluster)
+    for_tls = [certificates.CERTIFICATES] if without_tls else []
     # There may be thousands of configurations, so they are read only if a finding depends on them.
     configs = [GUEST_CONFIGS] if for_storage or may_have_lost_disks(cluster.replication) else []
     # A poll is not atomic: it can see a migration's last import together with the guest's arrival.
     confirm_import = any(finding.code == IMPORT_PENDING for finding in endangered_guest_findings(cluster))
     locks, duplicates = suspected_locks(cluster), suspected_duplicates(cluster)
     # A recording holds a single poll, so it is made once the sections are known.
-    if configs or confirm_import or locks or duplicates or fleet.record:
-        cluster = fleet.facts(*STATUS_SECTIONS, *configs, *for_storage)
+    if configs or for_tls or confirm_import or locks or duplicates or fleet.record:
+        cluster = fleet.facts(*STATUS_SECTIONS, *configs, *for_storage, *for_tls)
         # A source that timed out in the first poll may suggest a storage fault only now.
         if STORAGE_STATES not in for_storage and STORAGE_STATES in (needed := _storage_sections(cluster)):
             for_storage = needed
-            cluster = replace(fleet, record=None).facts(*STATUS_SECTIONS, *for_storage)
+            cluster = replace(fleet, record=None).facts(*STATUS_SECTIONS, *for_storage, *for_tls)
     cluster = without_new_locks(cluster, locks)
     confirmed = list(duplicate_findings(cluster, duplicates & suspected_duplicates(cluster))) if duplicates else []
     confirmed += _other_site_findings(fleet, cluster, standbys)
+    if without_tls := without_tls & _nodes_without_tls(cluster):
+        confirmed += (found for found in checks.certificate_findings(cluster) if found.subject in without_tls)
     if not for_storage:
         report = status_report(cluster, rpo_seconds=fleet.policy.rpo_seconds, confirmed=confirmed)
         return with_suspects(fleet, cluster, report)
@@ -57,6 +68,12 @@ def complete_status(fleet: Fleet, cluster: Cluster, standbys: tuple[Cluster, ...
         usual = only_for_advice(cluster, STORAGE_STATES, SILENT_TASKS)
     report = status_report(usual, rpo_seconds=fleet.policy.rpo_seconds, storage_facts=cluster, confirmed=confirmed)
     return with_suspects(fleet, cluster, report)
+
+
+def _nodes_without_tls(cluster: Cluster) -> set[str]:
+    """Return the nodes whose pveproxy is running, but has failed a TLS handshake or has not answered it."""
+    running = (node for node in cluster.responding_nodes if node.service("pveproxy").or_none is ServiceState.RUNNING)
+    return {node.name for node in running if node[FAILED_HANDSHAKE].or_none}
 
 
 def _other_site_findings(fleet: Fleet, cluster: Cluster, standbys: tuple[Cluster, ...]) -> Iterator[Finding]:

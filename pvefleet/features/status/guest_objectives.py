@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 
+from pvefleet.core.advice import Fix
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.kind import Kind, PlaceholderValue
 from pvefleet.core.formatting import count, listed
@@ -23,11 +24,15 @@ _MAX_EVIDENCE = 8
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """One guest's part of a finding. *fix* has the values for the fix, in case the guest is the finding's first."""
+    """One guest's part of a finding.
+
+    If the guest is the finding's first, *steps* replace the kind's fix, and *fix* has the values for the placeholders.
+    """
 
     guest: Guest
     evidence: tuple[str, ...] = ()
     fix: dict[str, PlaceholderValue] = field(default_factory=dict)
+    steps: Fix = ()
 
 
 def checked_guests(cluster: Cluster, exempt: str, key: str, invalid: Kind) -> tuple[list[Guest], list[Finding]]:
@@ -90,4 +95,5 @@ def grouped_findings(
         guests = first.label if len(group) == 1 else f"{count(len(group), 'guest')} ({listed(vmids)})"
         values = {"vmid": first.vmid, "node": first.node, **group[0].fix}
         subject = cluster_name(cluster) or "cluster"
-        yield kind.finding(subject, message.format(guests=guests), evidence, fix=(), affected=vmids, **values)
+        text = message.format(guests=guests)
+        yield kind.finding(subject, text, evidence, fix=group[0].steps, affected=vmids, **values)

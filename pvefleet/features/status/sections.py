@@ -17,6 +17,7 @@ from pvefleet.facts.quorum.corosync import REACH
 from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.facts.runs.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.storage.device_mapper import MAPPED_DEVICES
+from pvefleet.features.certificates.sources.handshake import FAILED_HANDSHAKE
 from pvefleet.features.diagnosis.sources.mounts import MOUNTS
 from pvefleet.features.diagnosis.sources.pool_health import POOL_STATES
 from pvefleet.features.guests.sources.trials import ACTIVE_RESTORE_TEST
@@ -27,6 +28,6 @@ SERVICE_SECTIONS = (UNIT_STATES, UNIT_JOURNALS)
 STATUS_SECTIONS = (
     *(REACH, RUNS, GUESTS, MACHINE_STATES, HA, REPLICATION, NEXT_BOOT, BLACK_BOX, LAST_SHUTDOWN),
     *(POOL_STATES, MOUNTS, *USAGE_SECTIONS, *SERVICE_SECTIONS, ISOLATION, HELD_GUESTS, MAPPED_DEVICES),
-    *(ACTIVE_RESTORE_TEST, TAKEOVERS, DATABASE_ERROR, OWED_STARTS),
+    *(ACTIVE_RESTORE_TEST, TAKEOVERS, DATABASE_ERROR, OWED_STARTS, FAILED_HANDSHAKE),
 )
 """The sections that ``cluster.status`` always reads."""

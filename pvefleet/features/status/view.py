@@ -90,7 +90,11 @@ def print_status(report: StatusReport, console: Console) -> None:
     if report.nodes_read and shows_all_columns(console):
         console.print(Text(ONLY_IN_CHECK, "unseen"))
     if report.exit_code is ExitCode.OK:
-        print_advice("Complete daily check: ", suggest(TaskCall("cluster.check")), console)
+        print_advice(
+            "Backups and failover were not checked. Daily check: ",
+            suggest(TaskCall("cluster.check")),
+            console,
+        )
 
 
 def print_nodes(report: NodesReport, console: Console) -> None:

@@ -52,8 +52,8 @@ def print_wizard(report: WizardReport, console: Console) -> None:
     if report.refusals and risks.issuperset(report.refusals):
         flags = " ".join(accept_option(shlex.quote(key)) for key in report.refusals)
         console.print(Text.assemble((say(_("To accept the risk, add:")), "hint"), f" {flags}"), soft_wrap=True)
-        blocking = [finding for finding in report.findings if f"{finding.code}:{finding.subject}" in report.refusals]
-        print_next_steps(last_line([translated(finding, say) for finding in blocking]), console, say)
+    if blocking := [finding for finding in report.findings if f"{finding.code}:{finding.subject}" in report.refusals]:
+        print_next_steps(last_line([translated(finding, say) for finding in blocking], is_refusal=True), console, say)
 
 
 def _print_links(links: Sequence[NodeLinks], node: str, heading: str, console: Console) -> None:

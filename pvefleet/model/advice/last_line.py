@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from pvefleet.core.advice import Ending, Fix, next_steps, remark, with_safe_end
+from pvefleet.core.advice import Ending, Fix, NextStepKind, next_steps, remark, with_safe_end
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings import guests, ha, held_guests, jobs, links, node, quorum, replication
 from pvefleet.core.findings.catalogue import kind_by_code
@@ -40,6 +40,7 @@ def last_line(
     *,
     is_refusal: bool = False,
     hazards: Sequence[Finding] = (),
+    shown_by: str = "",
 ) -> Fix:
     """Return the steps that end a screen: the start of the most urgent fix. The last step never accepts a risk.
 
@@ -48,8 +49,9 @@ def last_line(
         is_refusal: whether *findings* block a change. A risk that could be accepted then comes last.
         hazards: the findings about the offline nodes of a rescue whose return would overwrite data. That data is
             protected last, which is first for an operator who runs only the last line.
+        shown_by: the task of the report that the line ends. Opening that report again would add nothing.
     """
-    ordered = _by_urgency(findings)
+    ordered = _by_urgency([_without_report(finding, shown_by) for finding in findings] if shown_by else findings)
     if is_refusal:
         ordered.sort(key=lambda finding: finding.acceptable)
     candidates = dict(offered or {})
@@ -66,6 +68,13 @@ def last_line(
         # Only a running job is left, which no command ends.
         steps = (remark(protection[0].text), *steps)
     return with_safe_end(steps)
+
+
+def _without_report(finding: Finding, task: str) -> Finding:
+    first = next((step for step in finding.advice if step.kind is not NextStepKind.REMARK), None)
+    if first is None or first.condition or first.arguments != (task,):
+        return finding
+    return finding.with_advice(step for step in finding.advice if step is not first)
 
 
 def _start_of_fix(finding: Finding, fix: Fix) -> Fix:

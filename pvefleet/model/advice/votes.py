@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
+from pvefleet.core.advice import Fix, manual_step, pvefleet_step
 from pvefleet.core.formatting import listed
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -31,6 +31,6 @@ def missing_votes_fix(facts: ClusterFacts, *lost: str) -> Fix:
     if qdevice is None and len(members.peers) % 2 == 0 and 2 * remaining >= votes:
         return ()
     return (
-        remark("The cluster needs more nodes; a QDevice would not help"),
-        pvefleet_step("Show the votes", TaskCall("cluster.status")),
+        manual_step("Add more nodes, or give the nodes equal votes; a QDevice would not help"),
+        pvefleet_step("Then check the votes", TaskCall("cluster.status")),
     )

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from math import inf
 
+from pvefleet.core.advice import manual_step, native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.links import LINK_DOWN
 from pvefleet.core.report import LinkRow, LinkState
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.health import HEALTH, LinkDrop, LinkTrouble
+from pvefleet.facts.host.network import NETWORK
+from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.membership import Membership, Peer
+from pvefleet.model.network.addresses import parse_address
 
 _DownLinks = dict[frozenset[str], list[LinkRow]]
 """Maps a pair of nodes to the directions in which their link is reported as down."""
@@ -59,6 +64,29 @@ def _mtu(node: NodeFacts, nodeid: int, number: int) -> int | None:
     reach = node.reach.or_none if node.reach else None
     links = (link for peer in (reach.peers if reach else ()) if peer.nodeid == nodeid for link in peer.links)
     return next((link.mtu for link in links if link.number == number and link.connected), None)
+
+
+def explained_link_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
+    """Yield the :func:`link_findings`. If a node lacks the address of a link, that is the cause, and not the cable."""
+    rows = link_rows(facts, membership)
+    for finding in link_findings(membership, rows):
+        ends, _, link = finding.subject.rpartition("link")
+        down = (row for row in rows if row.state is LinkState.DOWN and str(row.link) == link)
+        own = (row for row in down if not ends or f"-{row.source}-" in f"-{ends.removesuffix('/')}-")
+        if row := next((row for row in own if _lacks_address(facts, row.source, row.source_address)), None):
+            cause = f"cause: no interface of {row.source} has the address {row.source_address} from corosync.conf"
+            add = manual_step(f"Correct that address in /etc/network/interfaces on {row.source}")
+            apply = native_step(f"Then apply the file on {row.source}", "ifreload -a", node=row.source)
+            yield replace(finding, evidence=(cause, *finding.evidence)).with_advice((add, apply))
+        else:
+            yield finding
+
+
+def _lacks_address(facts: ClusterFacts, name: str, address: str) -> bool:
+    network = with_advice_facts(facts).node(name).get(NETWORK)
+    interfaces = network.interfaces.or_none if network else None
+    present = {parse_address(entry.address) for interface in interfaces or () for entry in interface.addresses}
+    return bool(present) and parse_address(address) not in {None, *present}
 
 
 def link_findings(membership: Membership, rows: tuple[LinkRow, ...]) -> Iterator[Finding]:
@@ -126,27 +154,29 @@ def count_link_flaps(
 ) -> Counter[tuple[int, int]]:
     """Count how often *node* lost each link within the last hour, by peer node ID and link number.
 
-    Two kinds of loss are not counted: one that ended with a start of corosync on the peer, because the peer was down,
-    and one that still lasts, because it has its own finding. Nodes that have been removed are left out.
+    A loss is not counted if it ended with a start of corosync on the peer or with a link test, or if it still lasts,
+    because it has its own finding. Nodes that have been removed are left out.
     """
     lost: Counter[tuple[int, int]] = Counter()
     for drop in trouble.drops:
         if membership.by_id(drop.peer) is None:
             continue
         still_down = drop.recovered_at is None and link_state(node, drop.peer, drop.link) is LinkState.DOWN
-        if not still_down and not _is_due_to_peer_restart(drop, node, facts.node(membership.name_of(drop.peer))):
+        if not still_down and not _is_explained(drop, node, facts.node(membership.name_of(drop.peer))):
             lost[drop.peer, drop.link] += 1
     return lost
 
 
-def _is_due_to_peer_restart(drop: LinkDrop, node: NodeFacts, peer: NodeFacts) -> bool:
-    """Check that corosync was started on *peer* while the link was down. The times are compared by the local clock."""
+def _is_explained(drop: LinkDrop, node: NodeFacts, peer: NodeFacts) -> bool:
+    """Check for a start of corosync on *peer*, or a link test, while the link was down, by the local clock."""
     trouble = peer[HEALTH].trouble.or_none
     if drop.at is None or trouble is None:
         return False
     since = drop.at - _clock_offset(node) - _RESTART_TOLERANCE_SECONDS
     until = inf if drop.recovered_at is None else drop.recovered_at - _clock_offset(node) + _RESTART_TOLERANCE_SECONDS
-    return any(since <= start - _clock_offset(peer) <= until for start in trouble.starts)
+    times = [time - _clock_offset(peer) for time in (*trouble.starts, *trouble.tests)]
+    times += (time - _clock_offset(node) for time in node[HEALTH].trouble.value.tests)
+    return any(since <= time <= until for time in times)
 
 
 def _clock_offset(node: NodeFacts) -> float:

@@ -88,6 +88,13 @@ class NodeStorage(NodeFacts):
         return self[CEPH]
 
     @property
+    def manual_mounts(self) -> Seen[frozenset[str]]:
+        """The mount points that nothing is known to mount at the next boot."""
+        from pvefleet.facts.storage.boot_mounts import MANUAL_MOUNTS
+
+        return self[MANUAL_MOUNTS]
+
+    @property
     def newest_backups(self) -> Seen[BackupStorages]:
         """The newest backup of each guest on each storage that the node can read."""
         from pvefleet.facts.backup.backups import BACKUPS

@@ -103,7 +103,7 @@ def qdevice_findings(facts: ClusterFacts, members: Membership) -> Iterator[Findi
         host = next(iter(disconnected.values())).host
         evidence = [f"{name}: {status.state}" for name, status in disconnected.items()]
         subject = facts.cluster or facts.here or "cluster"
-        message = f"no node is connected to the QNetd server {host}"
+        message = f"no node is connected to the QNetd server {host}, which is unreachable or rejects them"
         server = host.rpartition(":")[0] or host
         yield QDEVICE_NOT_CONNECTED.finding(subject, message, evidence, fix=_REPAIR_SERVER, server=server)
     else:

@@ -19,9 +19,9 @@ from pvefleet.engine.reports.timeline import NodeQuorum, QuorumPeriod, Span, Tim
 from pvefleet.engine.timeline import step_spans, unix_time
 from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.replay.recording import load
-from pvefleet.features.runbooks.drill import DRILL_SECTIONS, Objectives, predict_recovery
-from pvefleet.features.runbooks.drill_report import DrillMethod, GuestDrill
-from pvefleet.features.runbooks.drill_view import drill_page
+from pvefleet.features.drill.predict import DRILL_SECTIONS, Objectives, predict_recovery
+from pvefleet.features.drill.report import DrillMethod, GuestDrill
+from pvefleet.features.drill.view import drill_page
 from pvefleet.features.runbooks.print_view import paper_page
 from pvefleet.features.runbooks.report import NodeAddresses, PaperReport
 from pvefleet.features.status.html_view import status_page

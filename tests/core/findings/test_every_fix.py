@@ -24,6 +24,7 @@ from tests.support.procedures import PROCEDURES
 
 EXAMPLE_VALUES = {
     "account": "staging",
+    "mount": "/srv/data",
     "address": "10.78.0.2",
     "arguments": ("100", "--storage", "pbs"),
     "aside": "rpool/data/old-vm-100-disk-0",

@@ -12,10 +12,10 @@ from pvefleet.engine import planning
 from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.features.cluster_power.shutdown_cluster import ShutdownCluster
 from pvefleet.features.corosync.restart_corosync import RestartCorosync
+from pvefleet.features.drill.predict import DRILL_SECTIONS, Objectives, predict_recovery
 from pvefleet.features.ha.what_if import Scenario, simulate_scenario
 from pvefleet.features.migration.ha_migrate import MigrateGuest
 from pvefleet.features.replication.status import replication_report
-from pvefleet.features.runbooks.drill import DRILL_SECTIONS, Objectives, predict_recovery
 from pvefleet.features.status.reports import links_report, status_report
 from pvefleet.features.status.sections import STATUS_SECTIONS
 from tests.support.drain_stage import make_drain_world, make_empty_world

@@ -16,9 +16,9 @@ from pvefleet.core.finding import Severity
 from pvefleet.core.report import ClusterReport
 from pvefleet.facts.replay import file_limits, offline, saved_files
 from pvefleet.facts.replay.file_format import FileFormat
+from pvefleet.features.drill.view import drill_page
 from pvefleet.features.ha.status_command import ha_status
 from pvefleet.features.runbooks.drill_command import run_drill
-from pvefleet.features.runbooks.drill_view import drill_page
 from pvefleet.features.status.check import checked_sections
 from tests.support.etc_pve import SECRET, STORAGES, write_etc_pve, write_files
 from tests.support.forked import pvefleet

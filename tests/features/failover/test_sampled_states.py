@@ -8,9 +8,9 @@ from pvefleet.engine.planning import plan_reads
 from pvefleet.facts.demand import asked_by
 from pvefleet.facts.guests.last_samples import LAST_SAMPLES
 from pvefleet.facts.quorum.memberships import EVIDENCE
+from pvefleet.features.drill.predict import DRILL_SECTIONS
 from pvefleet.features.failover.procedure import Failover
 from pvefleet.features.failover.starts import forecast_states, known_states
-from pvefleet.features.runbooks.drill import DRILL_SECTIONS
 from pvefleet.features.status.sections import STATUS_SECTIONS
 from pvefleet.model.quorum.departure import left_membership_at
 from tests.journeys.dead_node import CT, VM, Setup, Storage

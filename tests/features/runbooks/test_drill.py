@@ -13,11 +13,11 @@ from pvefleet.core.findings.failover import DATA_LOSS_EXCEEDS_RPO
 from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.core.release import VERSION
 from pvefleet.engine.acceptance import Accept
+from pvefleet.features.drill.predict import DRILL_SECTIONS, Objectives, PastRecovery, predict_recovery
+from pvefleet.features.drill.report import DrillMethod, DrillReport
 from pvefleet.features.failover.decide import FailoverOptions, decide_failover
 from pvefleet.features.failover.starts import DEFAULT_START
 from pvefleet.features.runbooks import recovery_history_command
-from pvefleet.features.runbooks.drill import DRILL_SECTIONS, Objectives, PastRecovery, predict_recovery
-from pvefleet.features.runbooks.drill_report import DrillMethod, DrillReport
 from pvefleet.transport.environment import Environment
 from tests.support.failover_stage import stage_with_dead_node
 from tests.support.failover_world import SECONDS_SINCE_FAILURE, failover_facts, make_failover_world

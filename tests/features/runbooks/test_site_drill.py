@@ -14,9 +14,9 @@ from pvefleet.cli.fleet import Fleet
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.inventory import ClusterEntry, Inventory, Policy, Standby
 from pvefleet.facts.backup.takeovers import Takeover
+from pvefleet.features.drill.report import DrillMethod, DrillReport, GuestDrill, GuestListSource
+from pvefleet.features.drill.view import drill_page
 from pvefleet.features.runbooks.drill_command import run_drill
-from pvefleet.features.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, GuestListSource
-from pvefleet.features.runbooks.drill_view import drill_page
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.state.backups import HOUR, listing_with, vm_config

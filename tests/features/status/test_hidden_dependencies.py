@@ -75,7 +75,6 @@ def test_check_reports_two_links_on_vlans_of_one_bridge():
     assert "ARC-W-0003" in {finding.code for finding in run(world, "cluster.check --only ARC").findings}
 
 
-@known_fault("the check does not ask the drill")
 def test_check_reports_a_rule_that_leaves_no_node_for_a_recovery():
     world = make_drain_world()
     world.vm(111, "pve03", "memory: 512\nscsi0: nas:111/vm-111-disk-0.qcow2,size=4G\n", status="running")

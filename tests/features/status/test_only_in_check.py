@@ -38,6 +38,7 @@ SUBJECTS = {
     "recent-boot-tasks": {"power loss"},
     "room": {"failover", "storages"},
     "silent-tasks": {"stalled tasks"},
+    "zfs": {"failover"},
 }
 """The subjects of each section that ``cluster.status`` does not always read."""
 

@@ -192,4 +192,7 @@ def test_an_ok_status_states_its_scope_and_points_to_the_complete_check(monkeypa
     lines = text(status_report(World(3).facts()), monkeypatch).splitlines()
 
     assert lines[0] == "OK  lab: 3 of 3 nodes, quorate, no problems found with basic checks"
-    assert lines[-2:] == ["No problems found.", "Complete daily check: fab cluster.check"]
+    assert lines[-2:] == [
+        "No problems found.",
+        "Backups and failover were not checked. Daily check: fab cluster.check",
+    ]

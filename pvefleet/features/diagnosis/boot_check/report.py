@@ -11,8 +11,10 @@ from pvefleet.core.findings.output import SOURCE_UNREAD
 from pvefleet.core.report import ClusterReport
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.listing import GUESTS
+from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.host.upgrade import UPGRADE
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.storage.boot_mounts import MANUAL_MOUNTS
 from pvefleet.features.diagnosis.boot_check import checks, system
 from pvefleet.features.diagnosis.boot_check.checks import CheckOutcome
 from pvefleet.features.diagnosis.sources.boot_files import BOOT_FILES
@@ -23,7 +25,7 @@ from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 from pvefleet.model.unread_sources import timeout_findings
 
-SECTIONS = (*sorted(checks.READS), GUESTS, GUEST_CONFIGS, UPGRADE)
+SECTIONS = (*sorted(checks.READS), GUESTS, GUEST_CONFIGS, UPGRADE, REPLICATION_CONFIG, MANUAL_MOUNTS)
 
 
 class BootResult(StrEnum):
@@ -81,7 +83,8 @@ def boot_check_report(cluster: Cluster, names: Sequence[str]) -> BootCheckReport
     rows, findings = [], []
     for node in nodes:
         outcomes = dict(checks.boot_checks(cluster, node))
-        outcomes["guests"] = CheckOutcome(tuple(system.guest_findings(cluster, node.name)))
+        unread_mounts = (node.manual_mounts,) if node.manual_mounts.problem else ()
+        outcomes["guests"] = CheckOutcome(tuple(system.guest_findings(cluster, node.name)), unread_mounts)
         unknown = {name for name, outcome in outcomes.items() if outcome.unread}
         unread_guests = _unread_guests(cluster, node)
         rows.append(_row(node, outcomes, unknown | ({"guests"} if unread_guests else set())))

@@ -9,6 +9,7 @@ from pvefleet.core.advice import native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings import boot as kinds
 from pvefleet.core.formatting import listed
+from pvefleet.core.grouping import grouped
 from pvefleet.features.diagnosis.sources.boot_system import (
     BootHostname,
     DkmsModule,
@@ -16,6 +17,7 @@ from pvefleet.features.diagnosis.sources.boot_system import (
     FstabEntry,
     OrderingCycle,
 )
+from pvefleet.features.guests.boot_mounts import manual_mounts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import GuestState
 
@@ -115,7 +117,14 @@ def encryption_findings(node: str, roots: Sequence[EncryptionRoot]) -> Iterator[
 
 
 def guest_findings(cluster: Cluster, node: str) -> Iterator[Finding]:
-    """Yield a finding for the running guests of *node* that neither onboot nor HA would start."""
+    """Yield the findings about the guests of *node* that neither onboot nor HA would start, or could start."""
+    starting = (guest for guest in cluster.guests if guest.starts_at_boot.is_yes or guest.ha_managed.is_yes)
+    needed = ((guest, manual_mounts(cluster, guest)) for guest in starting if guest.node == node)
+    users = grouped((mount, (guest, user)) for guest, mounts in needed for mount, user in mounts.items())
+    for mount, found in sorted(users.items()):
+        vmids, message = [guest.vmid for guest, _ in found], f"nothing mounts {mount} at the next boot of {node}"
+        evidence = [f"needed for {listed(sorted({user for _, user in found}))}, by guest {listed(vmids)}"]
+        yield kinds.MOUNT_NOT_AT_BOOT.finding(node, message, evidence, affected=vmids, mount=mount)
     guests = [
         guest
         for guest in cluster.guests

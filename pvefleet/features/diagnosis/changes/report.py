@@ -76,6 +76,11 @@ class ChangesReport(ClusterReport):
         return self.advice
 
     @property
+    def other_problem(self) -> str:
+        """The problems of the status, so that the headline does not call the cluster OK."""
+        return f"the status has {count(self.status_problems, 'problem')}; {self.result}" if self.status_problems else ""
+
+    @property
     def result(self) -> str:
         changes = sum(not change.is_routine for change in self.changes)
         return f"{count(changes, 'change')} and {count(len(self.differences), 'difference')} found"

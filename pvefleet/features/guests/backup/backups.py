@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from parsers.storage_cfg import Storage
@@ -74,19 +74,33 @@ class Coverage:
 
 
 @if_polled()
+def backup_scope(cluster: Cluster) -> BackupScope:
+    """Return BACKUPS if it was polled, and otherwise the cheaper BACKUP_LIST."""
+    return BACKUPS if cluster.was_polled(lambda node: node.newest_backups) else BACKUP_LIST
+
+
+@if_polled()
 def newest_backups(
     cluster: Cluster, *, excluded_node: str = "", excluded_storages: Collection[str] = ()
 ) -> dict[int, tuple[str, RestorePoint]]:
-    """Return a node and the newest backup by VMID, from BACKUPS or else from BACKUP_LIST.
+    """Return a node and the newest backup by VMID, from the :func:`backup_scope`.
 
     Backups that only *excluded_node* lists are ignored, and so are those on *excluded_storages*.
     """
-    scope = BACKUPS if cluster.was_polled(lambda node: node.newest_backups) else BACKUP_LIST
+    scope = backup_scope(cluster)
+    # A node that has left the listing of a shared storage to another node can read it if the storage is active.
+    delegating = grouped(
+        (storage, node.name)
+        for node in cluster.responding_nodes
+        for storage in node[scope].map(lambda listed: listed.delegated).or_else(())
+        if storage in node.free_space.or_else({})
+    )
     newest: dict[int, tuple[str, RestorePoint]] = {}
     for point in _own_points(cluster, scope):
-        readers = [node for node in point.nodes if node != excluded_node]
-        if readers and point.storage not in excluded_storages:
-            newest.setdefault(point.vmid, (readers[0], point))
+        nodes = (*point.nodes, *delegating.get(point.storage, ()))
+        readers = [node for node in nodes if node != excluded_node]
+        if readers and point.storage not in excluded_storages and point.vmid not in newest:
+            newest[point.vmid] = readers[0], replace(point, nodes=nodes)
     return newest
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 from pvefleet.core.advice import Fix, accept_step, manual_step, pvefleet_step
@@ -141,6 +141,24 @@ class Fit:
     def without(self, *needs: Need) -> Fit:
         """Return the answer for a guest that does not have these kinds of requirement."""
         return Fit.of(reason for reason in self.reasons if reason.need not in needs) if self.reasons else self
+
+
+def unmet_needs(obstacles: Iterable[Obstacle]) -> list[Obstacle]:
+    """Return the first few *obstacles*, without those that follow from an earlier one about the same object."""
+    found: list[Obstacle] = []
+    for obstacle in obstacles:
+        if all(set(earlier.names).isdisjoint(obstacle.names) and earlier.why != obstacle.why for earlier in found):
+            found.append(obstacle)
+    return found[:_MAX_NAMED]
+
+
+def joined_obstacle(obstacles: Iterable[Obstacle]) -> Obstacle | None:
+    """Return one obstacle with all :func:`unmet_needs` and their repairs, in order; None if all needs are met."""
+    if not (found := unmet_needs(obstacles)):
+        return None
+    first, others = found[0], "".join(f"; {obstacle.why}" for obstacle in found[1:])
+    fix = tuple(dict.fromkeys(step for obstacle in found for step in obstacle.fix))
+    return replace(first, why=first.why + others, summary=first.summary + others, fix=fix)
 
 
 def doubt_findings(doubts: Mapping[int, Iterable[Doubt]], *, report: bool = False) -> Iterator[Finding]:

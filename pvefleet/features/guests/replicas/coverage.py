@@ -26,7 +26,7 @@ from pvefleet.core.storage.types import is_local_zfs
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.guests.unknown_sharing import unknown_sharing_findings
 from pvefleet.model.ha.state import HaModel
-from pvefleet.model.replicas.jobs import ReplicationView
+from pvefleet.model.replicas.jobs import ReplicationView, effective_target
 from pvefleet.model.replicas.volumes import FALSE_VALUES, Volume, local_disks, replicated_volumes
 
 
@@ -182,6 +182,16 @@ def replica_target(view: ReplicationView, vmid: int, volumes: tuple[Volume, ...]
     # A job that is still being removed blocks a new job to the same node.
     nodes = [name for name in nodes if not any(job.target == name for job in view.jobs_of(vmid))]
     return min(nodes, key=lambda name: (name not in view.targets, name), default="")
+
+
+def free_replica_target(view: ReplicationView, vmid: int) -> str:
+    """Return a node that can take a replica of a guest that has no job to a reachable node; empty if there is none."""
+    conf, targets = view.configs.get(vmid), {effective_target(view, job) for job in view.jobs_of(vmid)}
+    volumes = replicated_volumes(vmid, conf, view.storages.value) if conf and view.storages.or_none else ()
+    if not volumes or not all(volume.replicable and not volume.excluded for volume in volumes):
+        return ""
+    is_covered = targets if view.is_config_only else targets & view.owners.keys()
+    return replica_target(view, vmid, volumes) if not is_covered and view.node_of(vmid) else ""
 
 
 def ha_replica_findings(

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from pvefleet.core.advice import Fix, remark
 from pvefleet.engine.steps import Diagnosis
 from pvefleet.features.guests.placement import prerequisites
-from pvefleet.features.guests.placement.fit import Obstacle
+from pvefleet.features.guests.placement.fit import Obstacle, joined_obstacle
 from pvefleet.features.guests.placement.storage_map import SAME_STORAGES, StorageMap
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest, GuestState
@@ -77,6 +77,6 @@ def _causes(cluster: Cluster, *, vmids: frozenset[int], obstacles: _Obstacles) -
     causes = (
         (remark(f"{guest.label}: {obstacle.why}"), *obstacle.fix)
         for guest in guests
-        for obstacle in islice(obstacles(cluster, guest), 1)
+        if (obstacle := joined_obstacle(obstacles(cluster, guest)))
     )
     return tuple(step for cause in islice(causes, _MAX_GUESTS) for step in cause)

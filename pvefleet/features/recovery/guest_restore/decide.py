@@ -17,7 +17,6 @@ from pvefleet.engine.reports.runs import GuestMove
 from pvefleet.facts.backup import takeovers
 from pvefleet.features.failover.starts import (
     DEFAULT_START,
-    forecast_states,
     guests_to_owe,
     intended_states,
     is_wanted_running,
@@ -429,16 +428,6 @@ class _Planner:
             yield "the HA resource stays ignored"
         if guest.enables_ha:
             yield "the HA state becomes started"
-
-
-def starts_after_node_failure(cluster: Cluster, guest: Guest, ha_state: str) -> bool:
-    """Return whether a restore without ``--start`` would start the guest if its node failed now."""
-    if ha_state not in ("", "ignored") or guest.conf is None:
-        return _starts_at_boot(guest, ha_state, onboot=False)
-    needs = needs_from_config(guest.vmid, guest.type, guest.conf, {})
-    was_running = forecast_states(cluster, guest.node).get(guest.vmid)
-    is_held = guest.vmid in held_guests(cluster).or_else(())
-    return not needs.template and is_wanted_running(DEFAULT_START, needs, was_running, may_be_held=is_held)
 
 
 def _starts_at_boot(existing: Guest | None, ha_state: str, *, onboot: bool) -> bool:

@@ -78,6 +78,9 @@ def restore_advice(
     if outcome.applied:
         yield from kept_notes(guests, key)
         yield from next_steps(guests, backups)
+        if any(guest.owed_start for guest in guests):
+            # The status has the repair, and keeps the start until it is met.
+            yield suggest(TaskCall("cluster.status"))
     elif outcome.incomplete:
         yield from kept_notes([lane.guest for lane in lanes if lane.acted("aside", "restore")], key)
         yield from next_steps([lane.guest for lane in lanes if lane.is_restored], backups)

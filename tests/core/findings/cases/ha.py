@@ -21,9 +21,11 @@ from tests.core.findings.cases.common import (
     set_on_pve02,
     with_ha_resources,
 )
+from tests.support.drain_stage import make_drain_world
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.replication import HOUR
 from tests.support.in_memory.world import World, make_storage_world
+from tests.support.pasting import paste
 
 
 def ha_guest_check_findings(world: World) -> Sequence[Finding]:
@@ -149,6 +151,12 @@ CASES = (
         what_if_findings,
         with_running_ha_vm,
         lambda world: world.vm(100, "pve02", "memory: 99999\n", status="running"),
+    ),
+    Case(
+        "HAV-W-0043",
+        lambda world: paste(world, "fab cluster.check").findings,
+        make_drain_world,
+        node_affinity_rule("vm:103", "pve02", strict=True),
     ),
     Case("HAV-E-0040", what_if_findings, with_running_ha_vm, lambda world: world.die("pve03")),
     Case(

@@ -72,6 +72,17 @@ def add_local_vm(world: World) -> None:
     world.guest(200, {})
 
 
+def add_running_local_vm(world: World) -> None:
+    world.vm(200, "pve01", "scsi0: local-zfs:vm-200-disk-0,size=4G\n", status="running")
+
+
+def give_one_node_three_votes(world: World) -> None:
+    for node in world.nodes.values():
+        for source in ("conf-local", "conf-cluster"):
+            text = world.answer(node.name, source)[1]
+            node.overrides[source] = (0, text.replace("quorum_votes: 1", "quorum_votes: 3", 1), "")
+
+
 CASES = (
     command_case("FOV-E-0003", FAILOVER, lost_guest(), kill("pve01")),
     command_case("FOV-W-0010", FAILOVER, lost_guest(pve03=9 * DAY), policy(rpo_seconds=DAY)),
@@ -95,5 +106,7 @@ CASES = (
     command_case("JOB-E-0005", "replication.enable 120-0", unreplicated_data(disable=True)),
     command_case("JOB-E-0008", "replication.delete 120-0", unreplicated_data(disable=False), kill("pve02")),
     command_case("JOB-E-0008", "replication.delete 100-0", lost_guest()),
+    command_case("DRL-W-0009", "cluster.check", make_drain_world, add_running_local_vm),
+    command_case("DRL-W-0010", "cluster.check", make_drain_world, give_one_node_three_votes),
     command_case("DRL-E-0001", "runbook.drill", make_drain_world, add_local_vm),
 )

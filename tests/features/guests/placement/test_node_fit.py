@@ -19,6 +19,8 @@ from pvefleet.facts.guests.listing import GUESTS
 from pvefleet.facts.guests.replication import REPLICATION_CONFIG
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.pve.ha import HA
+from pvefleet.features.drill import predict as drill
+from pvefleet.features.drill.report import DrillMethod
 from pvefleet.features.failover.decide import FailoverOptions, StartPolicy, decide_failover
 from pvefleet.features.guests.placement.node_fit import can_migrate
 from pvefleet.features.guests.selection import select_single_guest
@@ -30,8 +32,6 @@ from pvefleet.features.ha.what_if import Scenario, simulate_scenario
 from pvefleet.features.maintenance.drain_node import Drain
 from pvefleet.features.migration.ha_migrate import MigrateGuest
 from pvefleet.features.migration.migrate_and_failback import Migrate
-from pvefleet.features.runbooks import drill
-from pvefleet.features.runbooks.drill_report import DrillMethod
 from pvefleet.model.cluster import reconcile
 from tests.support.drain_stage import make_empty_world, with_storages
 from tests.support.in_memory.world import World

@@ -16,15 +16,15 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.reports.runs import RunReport, RunState
 from pvefleet.features.agent import black_box_content
+from pvefleet.features.drill.predict import DRILL_SECTIONS, Objectives, predict_recovery
+from pvefleet.features.drill.report import DrillMethod, DrillReport
+from pvefleet.features.drill.view import drill_page
 from pvefleet.features.failover.decide import FailoverOptions, decide_failover
 from pvefleet.features.guest_power.procedures import StartGuests
 from pvefleet.features.guests.backup.restore_tests import marker
 from pvefleet.features.recovery.guest_restore.options import RestoreOptions, Start
 from pvefleet.features.recovery.guest_restore.trial import RunRestoreTests
 from pvefleet.features.recovery.guest_restore.trial_command import restore_test
-from pvefleet.features.runbooks.drill import DRILL_SECTIONS, Objectives, predict_recovery
-from pvefleet.features.runbooks.drill_report import DrillMethod, DrillReport
-from pvefleet.features.runbooks.drill_view import drill_page
 from pvefleet.features.status.reports import status_findings
 from pvefleet.features.status.sections import STATUS_SECTIONS
 from pvefleet.model.membership import membership

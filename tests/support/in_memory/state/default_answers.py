@@ -23,6 +23,12 @@ class DefaultAnswers:
     def _uid(self, node: WorldNode) -> Answer:
         return 0, f"{node.uid}\n", ""
 
+    def _failed_handshake(self, node: WorldNode) -> Answer:
+        return 0, "no\n", ""
+
+    def _manual_mounts(self, node: WorldNode) -> Answer:
+        return 0, "", ""
+
     def _ha_tasks(self, node: WorldNode) -> Answer:
         return 0, "", ""
 

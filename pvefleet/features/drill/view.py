@@ -13,7 +13,7 @@ from pvefleet.cli.views.findings import print_findings
 from pvefleet.cli.views.headline import headline
 from pvefleet.cli.views.rows import Cell, Column, print_rows
 from pvefleet.core.formatting import duration, span
-from pvefleet.features.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, GuestListSource, LostSite
+from pvefleet.features.drill.report import DrillMethod, DrillReport, GuestDrill, GuestListSource, LostSite
 
 _METHODS = {DrillMethod.HA: ("HA", ""), DrillMethod.NONE: ("NONE", "bad"), DrillMethod.UNKNOWN: ("unknown", "warn")}
 _LEGEND = (

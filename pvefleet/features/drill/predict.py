@@ -15,7 +15,7 @@ from pvefleet.core.advice import Fix
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings import drill as kinds
 from pvefleet.core.findings.ha import REMAINING_NODES_LOSE_QUORUM
-from pvefleet.core.findings.kind import PlaceholderValue
+from pvefleet.core.findings.kind import Kind, PlaceholderValue
 from pvefleet.core.findings.output import SOURCE_NOT_RECORDED
 from pvefleet.core.findings.restore_tests import LAST_RESTORE_TEST_FAILED
 from pvefleet.core.formatting import duration, span, utc_time
@@ -32,10 +32,21 @@ from pvefleet.facts.observation import polled
 from pvefleet.facts.pve.ha import HA
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.storage.zfs import ZFS
+from pvefleet.features.drill.backups import (
+    BackupSource,
+    offline_names,
+    remaining_backups,
+    restore_obstacles,
+    why_backups_are_unknown,
+)
+from pvefleet.features.drill.fixes import BACKUP_TOO_OLD, BLOCKER_FIXES, START_TOO_LATE, protection_fix, replication_fix
+from pvefleet.features.drill.providers import StorageLoss, drill_with_providers
+from pvefleet.features.drill.report import DrillMethod, DrillReport, GuestDrill, RestoreTest
 from pvefleet.features.failover.decide import decide_default_failover
 from pvefleet.features.failover.decision import NotMoved, Relocated
 from pvefleet.features.failover.forecast import later_start_obstacles
 from pvefleet.features.failover.start_steps import failover_waves
+from pvefleet.features.failover.starts import DEFAULT_START, forecast_states, is_wanted_running
 from pvefleet.features.guests.backup.backups import newest_backups
 from pvefleet.features.guests.backup.restore_tests import is_test_guest, last_conclusive_test
 from pvefleet.features.guests.needs import Needs, needs_from_config
@@ -50,20 +61,13 @@ from pvefleet.features.ha.forecast import OutcomeKind
 from pvefleet.features.ha.manual_moves import undecided_targets
 from pvefleet.features.ha.what_if import predict_ha_guests
 from pvefleet.features.ha.what_if_report import GuestForecast
-from pvefleet.features.recovery.guest_restore.decide import starts_after_node_failure
 from pvefleet.features.reporting.fields import common_fields
-from pvefleet.features.runbooks.drill_backups import (
-    BackupSource,
-    remaining_backups,
-    restore_obstacles,
-    why_backups_are_unknown,
-)
-from pvefleet.features.runbooks.drill_fixes import BACKUP_TOO_OLD, BLOCKER_FIXES, START_TOO_LATE, replication_fix
-from pvefleet.features.runbooks.drill_providers import StorageLoss, drill_with_providers
-from pvefleet.features.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, RestoreTest
+from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.copy import best_copy
 from pvefleet.model.guests.guest import Guest
+from pvefleet.model.guests.owed import held_guests
+from pvefleet.model.ha.state import is_wanted_by_ha
 from pvefleet.model.nodes.health import unread_source_findings
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 from pvefleet.model.quorum.timers import cluster_timers
@@ -110,32 +114,22 @@ def predict_recovery(
     *foreign_storages* have the backups of other clusters, in which a VMID denotes another guest.
     """
     findings = [*unreachable_node_findings(cluster, cluster.membership), *unread_findings(cluster)]
-    guests = [guest for guest in cluster.guests if guest.outside is None and needs_recovery(guest)]
-    tests = {guest.vmid: last_conclusive_test(cluster, guest) for guest in guests}
     rows: list[GuestDrill] = []
     doubts: dict[int, Sequence[Doubt]] = {}
     providers = current_providers(cluster)
     serving = {provider.node for provider in (*providers.storages.values(), providers.qdevice) if provider}
-    for node in [lost] if lost else sorted({guest.node for guest in guests} | serving):
-        outage = outage_of(cluster, nodes=(node,))
-        if not keeps_quorum(cluster, (node,), has_qdevice=outage.qdevice is None):
-            message = f"the cluster would lose quorum if {node} failed"
-            evidence, fix = explain_lost_quorum(cluster, outage, (node,))
-            findings.append(REMAINING_NODES_LOSE_QUORUM.finding(node, message, evidence, fix=fix))
-        findings += lost_storage_findings(cluster, outage, (node,))
-        own = [guest for guest in guests if guest.node == node]
-        node_rows = drill_with_providers(
-            cluster, node, partial(_drill_node, cluster, node, own, doubts, foreign_storages)
-        )
-        rows += [with_restore_test(_with_history(row, history.get(row.vmid)), tests[row.vmid]) for row in node_rows]
+    for node in [lost] if lost else sorted({guest.node for guest in _guests_to_recover(cluster)} | serving):
+        findings += outage_findings(cluster, node, REMAINING_NODES_LOSE_QUORUM)
+        for row in drill_guests(cluster, node, doubts, foreign_storages):
+            test = last_conclusive_test(cluster, cluster.guests_by_vmid[row.vmid])
+            rows.append(with_restore_test(_with_history(row, history.get(row.vmid)), test))
     findings += host_tuning_findings(cluster, {row.vmid: row.target for row in rows})
-    view = cluster.replication
     # A source that a recording does not contain is reported once, and does not count as a blocker for any guest.
     sources_not_recorded = any(finding.code == SOURCE_NOT_RECORDED for finding in findings)
     findings += () if sources_not_recorded else doubt_findings(doubts, report=True)
     skips_unknown = sources_not_recorded and not cluster.is_config_only
     judged = [row for row in rows if not (skips_unknown and row.way is DrillMethod.UNKNOWN)]
-    findings += [finding for row in judged for finding in _guest_findings(row, objectives, view)]
+    findings += [finding for row in judged for finding in _guest_findings(cluster, row, objectives)]
     return DrillReport(
         **common_fields(cluster, findings),
         lost=lost,
@@ -144,6 +138,28 @@ def predict_recovery(
         guests=tuple(rows),
         config_only=cluster.is_config_only,
     )
+
+
+def outage_findings(cluster: Cluster, node: str, lost_quorum: Kind) -> Iterator[Finding]:
+    """Yield what the other nodes would lose with *node*: their storages, and quorum, as a finding of that kind."""
+    outage = outage_of(cluster, nodes=(node,))
+    if not keeps_quorum(cluster, (node,), has_qdevice=outage.qdevice is None):
+        evidence, fix = explain_lost_quorum(cluster, outage, (node,))
+        yield lost_quorum.finding(node, f"the cluster would lose quorum if {node} failed", evidence, fix=fix)
+    yield from lost_storage_findings(cluster, outage, (node,))
+
+
+def drill_guests(
+    cluster: Cluster, node: str, doubts: dict[int, Sequence[Doubt]], foreign_storages: Collection[str] = ()
+) -> list[GuestDrill]:
+    """Return how each guest of *node* would recover, and add the unread sources that this depends on to *doubts*."""
+    own = [guest for guest in _guests_to_recover(cluster) if guest.node == node]
+    return drill_with_providers(cluster, node, partial(_drill_node, cluster, node, own, doubts, foreign_storages))
+
+
+@cached_per_facts
+def _guests_to_recover(cluster: Cluster) -> list[Guest]:
+    return [guest for guest in cluster.guests if guest.outside is None and needs_recovery(guest)]
 
 
 def needs_recovery(guest: Guest) -> bool:
@@ -271,10 +287,13 @@ def _restored_row(cluster: Cluster, guest: Guest, source: BackupSource) -> Guest
     if (backup := source.newest) is None:
         return row
     if not obstacles and resources is not None and guest.conf is not None:
-        resource = resources.get(guest.sid)
-        row = replace(
-            row, start=starts_after_node_failure(cluster, guest, (resource.state or "started") if resource else "")
-        )
+        if (resource := resources.get(guest.sid)) and resource.state != "ignored":
+            row = replace(row, start=is_wanted_by_ha(resource))
+        else:
+            needs = needs_from_config(guest.vmid, guest.type, guest.conf, {})
+            was_running = forecast_states(cluster, guest.node).get(guest.vmid)
+            is_held = guest.vmid in held_guests(cluster).or_else(())
+            row = replace(row, start=is_wanted_running(DEFAULT_START, needs, was_running, may_be_held=is_held))
     seconds = estimated_restore_seconds(backup.size)
     return replace(row, target=source.readers[0], moment=backup.taken, backup=backup.volid, recovery_seconds=seconds)
 
@@ -324,12 +343,12 @@ def _unmoved_guest_row(
     replicas = [(other.replica(guest_needs, now=now), other.name) for other in others if guest_needs.disks]
     best = best_copy(replace(copy, node=name) for copy, name in replicas)
     if guest_needs.node_bound or (guest_needs.disks and not best):
-        # A node that was not read may have a replica.
-        is_unread = any(node.has_unknown_replicas for node in cluster.nodes if node.name != row.node)
+        # A node that was not read may have a replica, but an offline node cannot start a guest.
+        offline = {row.node, *offline_names(cluster)}
+        is_unread = any(node.has_unknown_replicas for node in cluster.nodes if node.name not in offline)
         pools_unknown = is_unread and not (guest_needs.node_bound or cluster.is_config_only)
-        reasons = guest_needs.node_bound or (
-            "some ZFS pools could not be read" if pools_unknown else "no other node has a replica",
-        )
+        no_replica = f"no other {'online ' if len(offline) > 1 else ''}node has a replica"
+        reasons = guest_needs.node_bound or ("some ZFS pools could not be read" if pools_unknown else no_replica,)
         return replace(row, way=DrillMethod.UNKNOWN if pools_unknown else DrillMethod.NONE, obstacles=reasons)
     moment, target = (best.time, best.node) if best else (None, "")
     return replace(
@@ -368,17 +387,17 @@ def with_restore_test(row: GuestDrill, result: TrialResult | None) -> GuestDrill
     return replace(row, restore_test=test)
 
 
-def _guest_findings(row: GuestDrill, objectives: Objectives, view: ReplicationView) -> Iterator[Finding]:
+def _guest_findings(cluster: Cluster, row: GuestDrill, objectives: Objectives) -> Iterator[Finding]:
+    view = cluster.replication
     subject, reachable_node = str(row.vmid), view.read_from or row.node
     guest = f"guest {subject}"
     if row.way is DrillMethod.NONE:
         message = f"{guest} would be lost if {row.node} failed"
-        fix, node = replication_fix(view, row.vmid, reachable_node)
+        fix, node = protection_fix(cluster, row)
         yield kinds.GUEST_WOULD_BE_LOST.finding(subject, message, row.obstacles, fix=fix, node=node)
     elif row.is_unprotected:
         message = f"{guest} may be lost if {row.node} fails: {row.obstacles[0]}"
-        fix, node = replication_fix(view, row.vmid, reachable_node)
-        fix = fix or kinds.GUEST_WOULD_BE_LOST.fix
+        fix, node = protection_fix(cluster, row)
         yield kinds.RECOVERY_BLOCKED.finding(subject, message, row.obstacles[1:], fix=fix, node=node)
     elif row.obstacles:
         message = f"{guest} would need manual intervention if {row.node} failed: {row.obstacles[0]}"

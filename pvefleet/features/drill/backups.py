@@ -10,11 +10,12 @@ from dataclasses import dataclass
 
 from pvefleet.core.storage.types import is_shared
 from pvefleet.facts.backup.backups import RestorePoint, Verification
+from pvefleet.features.drill.providers import StorageLoss
 from pvefleet.features.failover.forecast import start_obstacles
-from pvefleet.features.guests.backup.backups import disks_outside_backup, job_coverage, newest_backups
+from pvefleet.features.guests.backup.backups import backup_scope, disks_outside_backup, job_coverage, newest_backups
 from pvefleet.features.guests.placement.fit import Need
-from pvefleet.features.runbooks.drill_providers import StorageLoss
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.copies.restore_points import restore_points
 from pvefleet.model.guests.guest import Guest
 from pvefleet.model.replicas.volumes import local_disks
 
@@ -30,6 +31,13 @@ class BackupSource:
     readers: tuple[str, ...]
     newest: RestorePoint | None = None
     problem: str = ""
+
+
+def offline_names(cluster: Cluster) -> list[str]:
+    """Return the nodes that neither respond nor belong to the main partition."""
+    main = cluster.membership.main
+    absent = (peer.name for peer in cluster.membership.peers if main and peer.nodeid not in main.members)
+    return [name for name in absent if not cluster.responding_node(name)]
 
 
 def remaining_backups(
@@ -72,9 +80,11 @@ def _job_targets(cluster: Cluster, node: str, excluded: Collection[str]) -> dict
 def why_backups_are_unknown(cluster: Cluster, guest: Guest, loss: StorageLoss) -> tuple[str, ...]:
     """Return why a guest without a remaining backup is not known to be lost; empty if all backups were listed."""
     if not cluster.is_config_only:
-        listings = (node.newest_backups for node in cluster.nodes if node.name != guest.node)
-        is_complete = all(listing.is_read and not listing.value.unread for listing in listings)
-        return () if is_complete else ("some backup storages could not be read",)
+        gaps = restore_points(cluster, backup_scope(cluster)).gaps
+        shared = {storage.id for storage in cluster.storages.or_else({}).values() if is_shared(storage)}
+        gone = {guest.node, *offline_names(cluster)}
+        is_unread = any(gap.node not in gone or gap.storage in shared for gap in gaps)
+        return ("some backup storages could not be read",) if is_unread else ()
     # A manual backup may exist, or a directory that is copied elsewhere.
     coverage = job_coverage(cluster)[guest.vmid]
     lost = [f"backup {reason}" for reason in loss.describe({job.storage for job in coverage.active})]

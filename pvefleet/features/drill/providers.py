@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 
+from pvefleet.features.drill.report import DrillMethod, GuestDrill
 from pvefleet.features.guests.providers import Outage, outage_of
 from pvefleet.features.guests.storages import snippet_storages
-from pvefleet.features.runbooks.drill_report import DrillMethod, GuestDrill
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.guest import Guest
 

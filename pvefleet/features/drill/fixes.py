@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from shlex import join
+
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.findings import guest_restore, standby
 from pvefleet.core.findings.drill import REPEAT_DRILL
+from pvefleet.core.storage.types import is_shared
 from pvefleet.core.task_call import TaskCall
-from pvefleet.features.guests.replicas.coverage import replica_target
-from pvefleet.features.runbooks.drill_report import DrillMethod
+from pvefleet.features.drill.report import DrillMethod, GuestDrill
+from pvefleet.features.guests.providers import outage_of
+from pvefleet.features.guests.replicas.coverage import free_replica_target
+from pvefleet.model.cluster import Cluster
 from pvefleet.model.replicas.jobs import ReplicationView
 from pvefleet.model.replicas.volumes import replicated_volumes
 
@@ -81,6 +86,22 @@ An empty fix keeps that of the finding. All other findings get :data:`SHOW_RESTO
 """
 
 
+def protection_fix(cluster: Cluster, row: GuestDrill) -> tuple[Fix, str]:
+    """Return the steps that give a guest a copy outside its node, and the node for their ``{node}`` placeholder."""
+    fix, node = replication_fix(cluster.replication, row.vmid, cluster.replication.read_from or row.node)
+    if not fix:
+        text = "Back up the guest to a storage that other nodes can access, or replicate it"
+        return (pvefleet_step(text, TaskCall("replication.create", row.vmid, node)),), node
+    outage, active = outage_of(cluster, nodes=(row.node,)), cluster.node(row.node).free_space.or_else({})
+    storages = (storage for storage in cluster.storages.or_else({}).values() if is_shared(storage))
+    usable = [found.id for found in storages if "backup" in found.content and found.id not in outage.storages]
+    if fix[-1:] == LIST_BACKUP_JOBS and (storage := next((name for name in usable if name in active), "")):
+        command = join(("vzdump", str(row.vmid), "--storage", storage, "--remove", "0"))
+        now = native_step(f"Then back it up now, on {row.node}", command, node=row.node)
+        return (fix[0], manual_step(f"Include guest {row.vmid} in a backup job for storage {storage}"), now), node
+    return fix, node
+
+
 def replication_fix(view: ReplicationView, vmid: int, reachable_node: str) -> tuple[Fix, str]:
     """Return the fix for a guest without a usable replica, and the node for its ``{node}`` placeholder.
 
@@ -96,15 +117,13 @@ def replication_fix(view: ReplicationView, vmid: int, reachable_node: str) -> tu
             ),
             *LIST_BACKUP_JOBS,
         ), reachable_node
+    if target := free_replica_target(view, vmid):
+        return (), target
     if view.jobs_of(vmid):
         return (
-            (
-                remark("The guest has a replication job, but no replica that it could start from"),
-                pvefleet_step("Find the cause", TaskCall("replication.status {subject}")),
-            )
+            remark("The guest has a replication job, but no replica that it could start from"),
+            pvefleet_step("Find the cause", TaskCall("replication.status", vmid)),
         ), reachable_node
-    if target := replica_target(view, vmid, volumes):
-        return (), target
     return (
         remark("No other reachable node has the guest's ZFS pool, so the guest cannot be replicated"),
         manual_step("Back it up to a storage that other nodes can access"),
