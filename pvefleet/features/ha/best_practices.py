@@ -7,7 +7,7 @@ that HA would choose. HA itself checks none of that. Votes, links and daemons ar
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
@@ -15,13 +15,14 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.ha import GUEST_BOUND_TO_ITS_NODE, HARDWARE_WATCHDOG_UNUSED, NODE_WOULD_RUN_OUT_OF_MEMORY
 from pvefleet.core.findings.kind import PlaceholderValue
 from pvefleet.core.formatting import count, listed, size
-from pvefleet.core.grouping import grouped
 from pvefleet.core.storage.types import is_shared
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.observation import polled
 from pvefleet.features.guests.needs import Needs, needs_from_config
-from pvefleet.features.guests.placement.fit import Doubt, doubt_findings
+from pvefleet.features.guests.placement.fit import Doubt, Need, Obstacle, doubt_findings, unmet_needs
 from pvefleet.features.guests.placement.node_fit import can_start
+from pvefleet.features.guests.placement.remedies import with_remedy
+from pvefleet.features.guests.placement.storage_fit import node_storages
 from pvefleet.features.guests.placement.target_node import target_node
 from pvefleet.features.guests.replicas.coverage import steps_before_move
 from pvefleet.features.ha.estimate import check_target_fit, estimate_placement, guest_size
@@ -79,9 +80,7 @@ def best_practice_findings(cluster: Cluster, *, reported: Collection[int] = ()) 
         yield from _pinned_guest_findings(
             cluster, [resource for resource in protected if resource.guest.vmid not in reported]
         )
-        yield from _storage_findings(cluster, protected)
-        yield from _mapping_findings(cluster, protected)
-        yield from _other_requirement_findings(cluster, protected)
+        yield from _unmet_need_findings(cluster, protected)
         for node in cluster.responding_nodes:
             yield from unread_source_findings(node, polled(node.hardware, node.storage_states, node.device_mappings))
 
@@ -228,118 +227,47 @@ def _active_storages(cluster: Cluster) -> Mapping[str, frozenset[str]]:
     return cluster.answers(lambda node: node.free_space.map(frozenset))
 
 
-def _storage_findings(cluster: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
-    """Yield a finding for each storage that is not enabled or not active on a node where HA may start its guests."""
-    names = cluster.names
-    configured, working = cluster.storages.or_else({}), _active_storages(cluster)
-    for name, users in _group_by_use(protected, lambda resource: resource.needs.storages):
-        storage = configured.get(name)
-        if storage is None or storage.disabled:
-            continue
-        needed_on = frozenset(node for resource in users for node in resource.other_nodes)
-        enabled_on = frozenset(names.in_inventory(node) for node in storage.nodes) or needed_on
-        if left_out := needed_on - enabled_on:
-            nodes = [*storage.nodes, *(node.pve_name for node in cluster.nodes if node.name in left_out)]
-            nodes += sorted(left_out.difference(names.cluster_names))
-            fix = (
-                manual_step(
-                    "exclude them with a strict node affinity rule", condition="If those nodes cannot reach the storage"
-                ),
-                native_step(
-                    "add them to the storage's node list, on {node}",
-                    "pvesm set {subject} --nodes {nodes}",
-                    node="{node}",
-                    condition="Otherwise",
-                ),
-            )
-            message = f"storage {name} is not enabled on {_describe_affected(left_out, users)}"
-            yield GUEST_BOUND_TO_ITS_NODE.finding(
-                name,
-                message,
-                fix=fix,
-                affected=_vmids(left_out, users),
-                node=users[0].guest.node,
-                nodes=",".join(nodes),
-            )
-        if down := [node for node in sorted(needed_on & enabled_on) if node in working and name not in working[node]]:
-            message = f"storage {name} is not active on {_describe_affected(down, users)}"
-            check = "pvesm status --storage {subject}; journalctl -u pvestatd -n 50"
-            step = native_step("Check the storage on {node}", check, node="{node}")
-            yield GUEST_BOUND_TO_ITS_NODE.finding(
-                name, message, fix=(step,), affected=_vmids(down, users), node=down[0]
-            )
-
-
-def _mapping_findings(cluster: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
-    """Yield a finding for each resource mapping that has no device on a node where HA may start its guests."""
-    names = cluster.names
-    mappings = cluster.device_mappings.or_else(())
-    mapped_nodes = {mapping.name: frozenset(names.in_inventory(node) for node in mapping.nodes) for mapping in mappings}
-    for name, users in _group_by_use(protected, lambda resource: [device.name for device in resource.needs.mapped]):
-        available_on = mapped_nodes.get(name)
-        if available_on and (
-            missing_on := frozenset(node for resource in users for node in resource.other_nodes) - available_on
-        ):
-            fix = (
-                pvefleet_step(
-                    "Add a device of each missing node to the mapping, or restrict the guests to the nodes that have "
-                    "one",
-                    TaskCall("ha.add-rule {name} --guests {guests} --prefer {nodes} --strict"),
-                ),
-            )
-            yield GUEST_BOUND_TO_ITS_NODE.finding(
-                name,
-                f"resource mapping {name} has no device on {_describe_affected(missing_on, users)}",
-                fix=fix,
-                affected=_vmids(missing_on, users),
-                name=f"with-{name}",
-                guests=",".join(map(str, _vmids(missing_on, users))),
-                nodes="/".join(sorted(available_on)),
-            )
-
-
-def _other_requirement_findings(cluster: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
-    """Yield the nodes that lack a bridge, a file, a CPU feature or the QEMU version for a guest that HA may start."""
+def _unmet_need_findings(cluster: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
+    """Yield what other nodes lack for a guest that HA may start there, by storage, by resource mapping or by node."""
     nodes = {node.name: target_node(cluster, node.name) for node in cluster.responding_nodes if node.hardware.or_none}
     doubts: dict[int, list[Doubt]] = defaultdict(list)
-    unfit: dict[str, dict[str, str]] = defaultdict(dict)
-    for guest in protected:
-        # Storages and devices have their own findings, with a specific fix.
-        requirements = replace(guest.needs, storages=frozenset(), devices=(), mapped=())
-        for name in sorted(guest.other_nodes & nodes.keys()):
-            fit = can_start(requirements, nodes[name])
-            if fit.obstacles:
-                unfit[name][guest.sid] = fit.why
-            else:
-                doubts[guest.guest.vmid] += fit.doubts
-    fix = (
-        manual_step("Provide what is missing on {subject}, or exclude that node with a strict node affinity rule"),
-        pvefleet_step("List the rules", TaskCall("ha.rules")),
-    )
-    for name, reasons in sorted(unfit.items()):
-        message = f"HA may start {abbreviate_names(list(reasons))} on {name}, where the start would fail"
-        evidence = [f"{sid}: {reason}" for sid, reason in reasons.items()]
-        vmids = [resource.guest.vmid for resource in protected if resource.sid in reasons]
-        yield GUEST_BOUND_TO_ITS_NODE.finding(name, message, _truncate(evidence), fix=fix, affected=vmids)
+    unmet: dict[str, list[tuple[_StartedResource, str, Obstacle]]] = defaultdict(list)
+    for resource in protected:
+        # A host device has the finding of a bound guest, and the caller reports unread storages and mappings.
+        needs = replace(resource.needs, devices=())
+        others = replace(needs, storages=frozenset(), mapped=())
+        for name in sorted(resource.other_nodes & nodes.keys()):
+            storages = node_storages(cluster, name)
+            not_enabled = (storages.obstacle("a disk", storage) for storage in sorted(needs.storages) if storages)
+            obstacles = unmet_needs((*filter(None, not_enabled), *can_start(needs, nodes[name]).obstacles))
+            for obstacle in obstacles:
+                unmet[_shared_object(needs, obstacle) or name].append((resource, name, obstacle))
+            if not obstacles:
+                doubts[needs.vmid] += can_start(others, nodes[name]).doubts
+    yield from (_unmet_need_finding(cluster, subject, found) for subject, found in sorted(unmet.items()))
     yield from doubt_findings(doubts, report=True)
 
 
-def _group_by_use(
-    protected: Sequence[_StartedResource], uses: Callable[[_StartedResource], Iterable[str]]
-) -> Sequence[tuple[str, Sequence[_StartedResource]]]:
-    """Return each name that *uses* yields, sorted, with the resources that use it."""
-    users = grouped((name, resource) for resource in protected for name in uses(resource))
-    return sorted(users.items())
+def _shared_object(needs: Needs, obstacle: Obstacle) -> str:
+    """Return the storage or the resource mapping that *obstacle* is about, if any."""
+    if obstacle.need is Need.STORAGE and obstacle.names:
+        return obstacle.names[0]
+    return next((device.name for device in needs.mapped if device.key in obstacle.names), "")
 
 
-def _describe_affected(nodes: Collection[str], users: Sequence[_StartedResource]) -> str:
-    """Describe *nodes* and the guests that HA may start on them."""
-    affected = [resource for resource in users if resource.other_nodes.intersection(nodes)]
-    return f"{listed(sorted(nodes))}, where HA may start {_names(affected)}"
-
-
-def _vmids(nodes: Collection[str], users: Sequence[_StartedResource]) -> list[int]:
-    return [resource.guest.vmid for resource in users if resource.other_nodes.intersection(nodes)]
+def _unmet_need_finding(
+    cluster: Cluster, subject: str, found: Sequence[tuple[_StartedResource, str, Obstacle]]
+) -> Finding:
+    first, node, cause = found[0]
+    users = list({resource.sid: resource for resource, _, _ in found}.values())
+    places = listed(sorted({name for _, name, _ in found}))
+    message = f"HA may start {_names(users)} on {places}, where the start would fail: {cause.why}"
+    evidence = _truncate([f"{resource.sid}: {obstacle.why}" for resource, _, obstacle in found])
+    exclude = manual_step("exclude it with a strict node affinity rule", condition=f"If {node} must not run the guests")
+    rules = pvefleet_step("List the rules", TaskCall("ha.rules"))
+    fix = (exclude, *(with_remedy(cluster, first.guest, node, cause).fix or (rules,)))
+    vmids = [resource.guest.vmid for resource in users]
+    return GUEST_BOUND_TO_ITS_NODE.finding(subject, message, evidence, fix=fix, affected=vmids)
 
 
 def _names(guests: Sequence[_StartedResource]) -> str:

@@ -32,6 +32,7 @@ STORAGES = "Name Type Status Total Used Available %\n{}"
 SHARED = "memory: 2048\nscsi0: nas:vm-{}-disk-0,size=4G\n"
 ZFS = "scsi0: local-zfs:vm-{}-disk-0,size=4G\n"
 THICK = "scsi0: local-lvm:vm-{}-disk-0,size=4G\n"
+FAILS = "HA may start {} on pve03, where the start would fail: {}"
 
 
 def empty_cluster(count: int = 3) -> World:
@@ -204,12 +205,12 @@ def mapped(world: World) -> None:
 @pytest.mark.parametrize(
     ("inject_fault", "message"),
     [
-        (without_nas, "storage nas is not enabled on pve03, where HA may start vm:100, vm:101"),
+        (without_nas, FAILS.format("vm:100, vm:101", "a disk is on storage nas, which is not enabled on pve03")),
         (
             lambda world: set_storages(world, "pve03", down="nas"),
-            "storage nas is not active on pve03, where HA may start vm:100, vm:101",
+            FAILS.format("vm:100, vm:101", "storage nas is not active on pve03"),
         ),
-        (mapped, "resource mapping gpu has no device on pve03, where HA may start vm:200"),
+        (mapped, FAILS.format("vm:200", "hostpci0 uses the resource mapping gpu, which has no device on pve03")),
     ],
 )
 def test_a_storage_or_mapping_missing_on_a_possible_ha_recovery_node_is_reported(
