@@ -201,9 +201,10 @@ def _beside_zfs(cluster: Cluster, guest: _Disks, node: str, departure: owed.Depa
 def _startable(cluster: Cluster, guest: _Disks, copy: Copy, sources: Mapping[str, str], failed_at: int) -> Copy:
     """Return a complete *copy* with the volumes of its options. Only LVM-thin can save a volume in a snapshot."""
     storages, duplicates = cluster.storages.value, {}
-    for key, source in sources.items():
+    for number, (key, source) in enumerate(sources.items()):
         if backend_of(storages[source.partition(":")[0]]) is not Backend.LVM_THIN:
-            duplicates[key] = _OWN_NAME.sub(rf"\1-{guest.vmid}-disk-{failed_at}-{key}", source)
+            # The Btrfs plugin finds the snapshots of a volume only if its name ends with a number.
+            duplicates[key] = _OWN_NAME.sub(rf"\1-{guest.vmid}-disk-{failed_at}{number:02}", source)
     is_ready = all(has_volume(cluster, copy.node, volume) for volume in duplicates.values())
     return replace(
         copy,

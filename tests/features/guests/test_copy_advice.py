@@ -22,14 +22,14 @@ def images(tmp_path):
 
 
 def test_a_directory_gets_its_name_only_when_its_duplicate_is_complete(images):
-    assert duplicate(images.parents[1], "subvol-100-disk-0.subvol", "subvol-100-disk-7-mp0.subvol") != 0
-    assert not (images / "subvol-100-disk-7-mp0.subvol").exists()
+    assert duplicate(images.parents[1], "subvol-100-disk-0.subvol", "subvol-100-disk-701.subvol") != 0
+    assert not (images / "subvol-100-disk-701.subvol").exists()
 
     (images / "subvol-100-disk-0.subvol").mkdir()
     (images / "subvol-100-disk-0.subvol/data").write_text("kept")
-    (images / "subvol-100-disk-7-mp0.subvol.part").mkdir(exist_ok=True)
+    (images / "subvol-100-disk-701.subvol.part").mkdir(exist_ok=True)
 
-    assert duplicate(images.parents[1], "subvol-100-disk-0.subvol", "subvol-100-disk-7-mp0.subvol") == 0
+    assert duplicate(images.parents[1], "subvol-100-disk-0.subvol", "subvol-100-disk-701.subvol") == 0
     assert [path.read_text() for path in images.glob("*/data")] == ["kept", "kept"]
 
 
@@ -39,7 +39,7 @@ def test_the_duplicate_of_an_image_includes_its_base(images):
     create = ("qemu-img", "create", "-f", "qcow2", "-b", "base.raw", "-F", "raw", "vm-100-disk-0.qcow2")
     subprocess.run(create, cwd=images, check=True, capture_output=True)
 
-    assert duplicate(images.parents[1], "vm-100-disk-0.qcow2", "vm-100-disk-7-scsi0.qcow2") == 0
+    assert duplicate(images.parents[1], "vm-100-disk-0.qcow2", "vm-100-disk-700.qcow2") == 0
     (images / "base.raw").rename(images / "moved.raw")
-    compare = ("qemu-img", "compare", "moved.raw", "vm-100-disk-7-scsi0.qcow2")
+    compare = ("qemu-img", "compare", "moved.raw", "vm-100-disk-700.qcow2")
     assert subprocess.run(compare, cwd=images, check=False, capture_output=True).returncode == 0
