@@ -6,6 +6,7 @@ was not reached either, if a node's member list is stale, or if a node polls onl
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
@@ -26,6 +27,9 @@ Ask = Callable[[Sequence[str], FactsScript], Readings]
 """Runs a script on the nodes with these names."""
 
 _ALL, _REPLACED_SOURCE = guest_configs.ALL_NODES_SOURCE.name, guest_configs.SOURCES[0].name
+_REPLACED_FILE = re.compile(
+    rb"/etc/pve/.*Stale file handle|tar: \./.*: (Cannot stat|File removed|File shrank|file changed)"
+)
 
 SCRIPT = facts_script([guest_configs.ALL_NODES_SOURCE])
 """The script that reads the configuration files of all nodes from one node."""
@@ -35,7 +39,7 @@ def has_met_a_replaced_file(raw_facts: RawFacts) -> bool:
     """Check for a read that has failed because pmxcfs replaced the file at that moment."""
     readings = (outcome.value.answers.by_name.values() for outcome in raw_facts.outcomes if outcome.value)
     errors = (answer.stderr for answers in readings for answer in answers if answer.exit)
-    return any(b"/etc/pve/" in error and b"Stale file handle" in error for error in errors)
+    return any(map(_REPLACED_FILE.search, errors))
 
 
 def with_missing_configs(raw_facts: RawFacts, facts: ClusterFacts, ask: Ask) -> RawFacts:

@@ -29,10 +29,10 @@ CERTIFICATE_EXPIRED = Kind(
 CERTIFICATE_MISSING = Kind(
     "CRT-W-0003",
     "certificate is missing",
-    "pveproxy does not start without the certificate, so other nodes cannot reach this node's API.",
+    "pveproxy does not work without the certificate, so other nodes cannot reach this node's API.",
     native_step(
         "Generate the certificate on {subject}",
-        "pvecm updatecerts && systemctl reload-or-restart pveproxy",
+        "pvecm updatecerts --force && systemctl reload-or-restart pveproxy",
         node="{subject}",
     ),
     acceptable=True,

@@ -41,6 +41,7 @@ from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes import health as node_health
 from pvefleet.model.nodes.overload import is_unread_due_to_load
+from pvefleet.model.services import ServiceState
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 _DAY = 86400.0
@@ -91,7 +92,7 @@ def certificate_findings(cluster: Cluster) -> Iterator[Finding]:
         for certificate in certificates.files.or_else(()):
             yield from _expiry_findings(node, certificate, () if certificate.path == CUSTOM_CERTIFICATE else ca_fix)
         yield from _proxy_findings(node, certificates, ca_fix)
-        if certificates.signed.or_none is False:
+        if certificates.signed.or_none is False and certificates.file(NODE_CERTIFICATE):
             message = f"{NODE_CERTIFICATE} on {node.name} is not signed by the cluster CA"
             yield CERTIFICATE_NOT_SIGNED_BY_CA.finding(node.name, message, fix=ca_fix)
         yield from node_health.unread_source_findings(node, (certificates.files,))
@@ -191,7 +192,7 @@ def _proxy_findings(node: ClusterNode, certificates: CertificateFacts, ca_fix: F
     if is_unread_due_to_load(node, certificates.served) or certificates.served.kind is ProblemKind.NOT_READ:
         yield from node_health.unread_source_findings(node, (certificates.served,))
         return
-    if expected is None:
+    if expected is None or node.service("pveproxy").or_none is ServiceState.STARTING:
         return
     broken_key = certificates.broken_keys.get(KeyRole.CUSTOM if expected.path == CUSTOM_CERTIFICATE else KeyRole.NODE)
     if served is None:

@@ -98,7 +98,11 @@ def protection_fix(cluster: Cluster, row: GuestDrill) -> tuple[Fix, str]:
     if fix[-1:] == LIST_BACKUP_JOBS and (storage := next((name for name in usable if name in active), "")):
         command = join(("vzdump", str(row.vmid), "--storage", storage, "--remove", "0"))
         now = native_step(f"Then back it up now, on {row.node}", command, node=row.node)
-        return (fix[0], manual_step(f"Include guest {row.vmid} in a backup job for storage {storage}"), now), node
+        return (
+            fix[0],
+            manual_step(f"Check that a backup job for storage {storage} includes guest {row.vmid}"),
+            now,
+        ), node
     return fix, node
 
 

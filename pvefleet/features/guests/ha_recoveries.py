@@ -58,6 +58,9 @@ def overwritten_guests(cluster: Cluster, node: str) -> Iterator[int]:
         vmid, is_own = int(sid.partition(":")[2]), cluster.names.in_inventory(recovery.source) == node
         if not is_own or recovery.at > machine.clock - machine.uptime + _FENCING_SECONDS:
             continue
+        if recovery.at >= machine.clock:
+            # The guests' owners were read before this recovery.
+            continue
         if recovery.target == recovery.source:
             # The node was back before the recovery, so the guest has kept its disks.
             continue

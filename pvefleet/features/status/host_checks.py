@@ -26,9 +26,10 @@ from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.health import invalid_conf_files, unread_health_findings
 from pvefleet.model.nodes.ssh_trust import host_key_findings
 from pvefleet.model.quorum.authkeys import authkey_findings
-from pvefleet.model.services import ServiceState
+from pvefleet.model.services import ServiceState, may_be_booting
 
 _SLOW_US = 5000
+_DISCOVERY_SECONDS = 120.0
 _SMALL_MTU = 469
 """The MTU that knet uses until path MTU discovery has finished."""
 _INSIDE_PVE = (".ssh/", "/root/.ssh/", "%h/.ssh/")
@@ -154,7 +155,9 @@ def _links(cluster: Cluster, node: ClusterNode) -> Iterator[Finding]:
         if stats.latency_ave > _SLOW_US:
             message = f"{path} has an average latency of {stats.latency_ave / 1000:.1f} ms"
             yield LINK_HIGH_LATENCY.finding(subject, message, [f"maximum latency: {stats.latency_max / 1000:.1f} ms"])
-        if stats.mtu <= _SMALL_MTU:
+        # Path MTU discovery starts from a low value.
+        is_discovering = any(may_be_booting(end, "corosync", _DISCOVERY_SECONDS) for end in (node, cluster.node(name)))
+        if stats.mtu <= _SMALL_MTU and not is_discovering:
             yield LINK_LOW_MTU.finding(subject, f"{path} has an MTU of only {stats.mtu} bytes")
 
 

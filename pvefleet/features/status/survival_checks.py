@@ -27,7 +27,7 @@ from pvefleet.model.ha.state import is_wanted_by_ha
 
 _MESSAGES = {
     kinds.NO_COPY_ELSEWHERE: "no other node could start or restore {guests}",
-    HA_CANNOT_RECOVER: "HA could not recover {guests} after a node failure",
+    HA_CANNOT_RECOVER: "HA would not recover {guests} from a node failure",
     kinds.SURVIVAL_UNKNOWN: "it is unknown whether {guests} would survive a node failure",
 }
 
@@ -75,7 +75,7 @@ def _kind_of(row: GuestDrill, needing_copy: Collection[int], ha_guests: Collecti
 
 
 def _ha_guests_without_finding(cluster: Cluster) -> set[int]:
-    """Return the guests that HA keeps running, unless ``ha.status`` already says what some node lacks for them."""
+    """Return the guests that HA keeps running, unless ``ha.status`` already reports what is wrong with them."""
     ha = cluster.ha
     resources = [resource for resource in ha.resources.or_else({}).values() if is_wanted_by_ha(resource)]
     if not resources or ha.known_disarm:
@@ -83,4 +83,5 @@ def _ha_guests_without_finding(cluster: Cluster) -> set[int]:
     reported = {name for finding in best_practice_findings(cluster) for name in finding.affected}
     without_replica = ha_replica_findings(cluster.replication, resources, allowed_nodes_by_sid(ha))
     reported |= {finding.subject for finding in without_replica}
+    reported |= {sid for sid, service in ha.services.items() if service.state in ("freeze", "error")}
     return {resource.vmid for resource in resources if reported.isdisjoint((resource.sid, str(resource.vmid)))}

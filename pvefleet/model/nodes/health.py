@@ -13,6 +13,7 @@ from pvefleet.core.findings.health import CLOCK_OUT_OF_SYNC, PVE_VERSIONS_DIFFER
 from pvefleet.core.findings.node import HOSTNAME_MISMATCH
 from pvefleet.core.findings.output import OUTPUT_UNPARSABLE, SOURCE_NOT_RECORDED, SOURCE_UNREAD
 from pvefleet.core.findings.pmxcfs import PMXCFS_DISCONNECTED, PMXCFS_HANGS, PMXCFS_NOT_RUNNING, PMXCFS_READ_ONLY
+from pvefleet.core.findings.quorum import JUST_BOOTED
 from pvefleet.core.formatting import listed
 from pvefleet.core.node_name import node_name
 from pvefleet.core.task_call import TaskCall
@@ -23,6 +24,7 @@ from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.observation import NOT_KEPT, Problem, ProblemKind, Seen
 from pvefleet.model.membership import in_no_cluster, may_be_standalone
 from pvefleet.model.nodes.overload import describe_stall, is_unread_due_to_load, overload_findings
+from pvefleet.model.services import may_be_booting
 
 _RESTART_PMXCFS = (
     native_step(
@@ -51,6 +53,10 @@ def node_findings(facts: ClusterFacts) -> Iterator[Finding]:
         )
 
 
+_JOINING_SECONDS = 60.0
+"""For so long after a boot, pmxcfs may not have noticed the quorum yet."""
+
+
 def _pmxcfs_findings(node: NodeFacts) -> Iterator[Finding]:
     state = node.pmxcfs
     if state.kind is ProblemKind.TIMED_OUT and not is_unread_due_to_load(node, state):
@@ -65,7 +71,11 @@ def _pmxcfs_findings(node: NodeFacts) -> Iterator[Finding]:
         message = f"pmxcfs is not running on {node.name}"
         yield PMXCFS_NOT_RUNNING.finding(node.name, message, ["/etc/pve is not mounted"])
     elif state.or_none and not state.value.writable and node.is_known_quorate:
-        yield PMXCFS_READ_ONLY.finding(node.name, f"/etc/pve on {node.name} is read-only although the node is quorate")
+        if may_be_booting(node, "pve-cluster", _JOINING_SECONDS):
+            yield JUST_BOOTED.finding(node.name, f"{node.name} has just booted, and cannot write to /etc/pve yet")
+        else:
+            message = f"/etc/pve on {node.name} is read-only although the node is quorate"
+            yield PMXCFS_READ_ONLY.finding(node.name, message)
 
 
 _CHECK_AGAIN = (pvefleet_step("Then check again", TaskCall("-H {subject} cluster.nodes")),)
@@ -180,8 +190,11 @@ def pmxcfs_connection_findings(facts: ClusterFacts) -> Iterator[Finding]:
     pmxcfs responds are checked. If two nodes miss each other, only the one that more nodes miss is reported.
     """
     views = {node.name: node for node in facts.responding_nodes if _has_current_member_list(node)}
+    # A pmxcfs that lists its own node as offline misses all nodes, and says nothing about them.
+    cut_off = {name for name, node in views.items() if _lists_as_offline(node, node)}
     missed = {
-        node.name: [name for name in views if _lists_as_offline(views[name], node)]
+        node.name: [name for name in views if node.name in cut_off and name != node.name]
+        or [name for name in views if name not in cut_off and _lists_as_offline(views[name], node)]
         for node in facts.responding_nodes
         if _is_pmxcfs_responding(node)
     }
@@ -191,7 +204,8 @@ def pmxcfs_connection_findings(facts: ClusterFacts) -> Iterator[Finding]:
         if others:
             reported.add(name)
             message = f"pmxcfs on {name} is disconnected from pmxcfs on {', '.join(others)}"
-            evidence = [f"{viewer}: /etc/pve/.members lists {name} as offline" for viewer in others]
+            viewers = [name] if name in cut_off else others
+            evidence = [f"{viewer}: /etc/pve/.members lists {name} as offline" for viewer in viewers]
             yield PMXCFS_DISCONNECTED.finding(name, message, evidence)
 
 

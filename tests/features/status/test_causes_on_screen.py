@@ -39,6 +39,22 @@ def test_the_status_reports_a_running_pveproxy_that_fails_its_handshake(served):
     assert [(found.code, found.subject) for found in problems(world)] == [("CRT-W-0007", "pve02")]
 
 
+def test_a_pveproxy_that_is_still_starting_is_no_warning():
+    world = make_drain_world()
+    world["pve02"].uptime, world["pve02"].units["pveproxy"] = 40.0, "activating"
+    world["pve02"].overrides["certificate-served"] = (1, "", "shows no certificate")
+
+    assert problems(world, "cluster.check") == []
+
+
+def test_a_pmxcfs_that_lists_its_own_node_as_offline_is_the_only_one_reported():
+    world = make_drain_world()
+    members = world.answer("pve03", "members")[1]
+    world["pve03"].overrides["members"] = (0, members.replace('"online": 1', '"online": 0'), "")
+
+    assert [found.subject for found in problems(world) if found.code == "PMX-W-0004"] == ["pve03"]
+
+
 def test_the_check_ends_with_a_present_fault_and_not_with_advice_on_the_design():
     world = make_drain_world(2)
     world["pve02"].overrides["certificate-served"] = (1, "", "shows no certificate")
@@ -77,9 +93,13 @@ def test_a_link_test_is_no_flap(tested, ago, is_flap):
     assert [found.code for found in problems(world, "cluster.check")] == ["LNK-W-0002"] * is_flap
 
 
-def test_a_file_that_pmxcfs_replaces_during_the_poll_is_read_again():
+@pytest.mark.parametrize(
+    "error",
+    ["cat: /etc/pve/.vmlist: Stale file handle", "tar: ./ha/crm_commands: Cannot stat: No such file or directory"],
+)
+def test_a_file_that_pmxcfs_replaces_during_the_poll_is_read_again(error):
     world = make_drain_world()
-    failures, answer = [(1, "", "cat: /etc/pve/.vmlist: Stale file handle")], world.answer
+    failures, answer = [(1, "", error)], world.answer
 
     def fail_once(name, source):
         return failures.pop() if failures and source == "vmlist" else answer(name, source)
