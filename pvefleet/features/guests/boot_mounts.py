@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import PurePosixPath
-
 from pvefleet.features.guests.needs import Needs
 from pvefleet.features.guests.placement.node_fit import needs_of
 from pvefleet.features.guests.storages import snippet_storages, storages_of
@@ -25,4 +23,4 @@ def manual_mounts(cluster: Cluster, guest: Guest) -> dict[str, str]:
     # Proxmox VE mounts its network storages itself.
     network = (storage for storage in storages.values() if storage.type not in _DIRECTORY_TYPES)
     own = mounts - {storage.get("path") or f"/mnt/pve/{storage.id}" for storage in network}
-    return {mount: user for path, user in paths.items() for mount in own if PurePosixPath(path).is_relative_to(mount)}
+    return {mount: user for path, user in paths.items() for mount in own if f"{path}/".startswith(f"{mount}/")}

@@ -159,8 +159,9 @@ def _findings(
     ha = cluster.ha if cluster.was_polled(lambda node: node.ha_files) else None
     power_on = tuple(power_on_findings(cluster))
     explained = _explained_by_nodes(cluster, view, power_on)
+    by_job = {row.job: row for row in rows}
     unsalvaged = {
-        (vmid, node): _with_next_attempt(with_way_back(cluster, finding, vmid=vmid, node=node), rows)
+        (vmid, node): _with_next_attempt(with_way_back(cluster, finding, vmid=vmid, node=node), by_job)
         for (vmid, node), finding in unsalvaged_findings(cluster).items()
         if vmids is None or vmid in vmids
     }
@@ -178,9 +179,9 @@ def _findings(
     )
 
 
-def _with_next_attempt(finding: Finding, rows: Sequence[JobRow]) -> Finding:
+def _with_next_attempt(finding: Finding, by_job: Mapping[str | None, JobRow]) -> Finding:
     """Return a finding about a job that would overwrite data, with the time that is left."""
-    row = next((row for row in rows if row.job == finding.subject), None)
+    row = by_job.get(finding.subject)
     if row is None or not row.next_run:
         return finding
     when = (

@@ -16,7 +16,7 @@ from pvefleet.core.findings.drill import NO_COPY_ELSEWHERE, NODE_IS_NEEDED_FOR_Q
 from pvefleet.core.findings.ha import GUEST_BOUND_TO_ITS_NODE
 from pvefleet.core.findings.health import SERVICE_DOWN
 from pvefleet.core.findings.node import NODE_OVERLOADED
-from pvefleet.core.findings.output import SOURCE_UNREAD
+from pvefleet.core.findings.output import SOURCE_NOT_RECORDED, SOURCE_UNREAD
 from pvefleet.core.findings.replication import NOT_REPLICATED
 from pvefleet.core.objectives import NO_OBJECTIVES, GuestObjectives
 from pvefleet.core.subject import normalize_subject
@@ -180,7 +180,7 @@ def _without_duplicates(findings: Sequence[Finding]) -> Sequence[Finding]:
     on_node = {(finding.subject, unit) for finding in about_ha for unit in finding.affected}
     unprotected = (finding for finding in findings if finding.code in (GUEST_BOUND_TO_ITS_NODE, NO_COPY_ELSEWHERE))
     bound = {vmid for finding in unprotected for vmid in finding.affected}
-    is_unread = any(finding.code in (NODE_OVERLOADED, SOURCE_UNREAD) for finding in findings)
+    is_unread = any(finding.code in (NODE_OVERLOADED, SOURCE_UNREAD, SOURCE_NOT_RECORDED) for finding in findings)
     lacks_vote = any(finding.code.startswith((TWO_NODES_WITHOUT_QDEVICE, "QDV-W", "QDV-E")) for finding in findings)
 
     def is_covered(finding: Finding) -> bool:

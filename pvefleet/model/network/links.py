@@ -84,8 +84,8 @@ def explained_link_findings(facts: ClusterFacts, membership: Membership) -> Iter
 
 def _lacks_address(facts: ClusterFacts, name: str, address: str) -> bool:
     network = with_advice_facts(facts).node(name).get(NETWORK)
-    interfaces = network.interfaces.or_none if network else None
-    present = {parse_address(entry.address) for interface in interfaces or () for entry in interface.addresses}
+    interfaces = network.interfaces.or_else(()) if network else ()
+    present = {parse_address(entry.address) for interface in interfaces for entry in interface.addresses}
     return bool(present) and parse_address(address) not in {None, *present}
 
 

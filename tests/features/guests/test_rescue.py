@@ -226,7 +226,8 @@ def test_the_status_keeps_a_job_disabled_that_the_scheduler_has_not_reversed_yet
     operator.type(STATUS)
 
     (finding,) = (finding for finding in operator.last.findings if finding.subject == "100-0")
-    assert (finding.message, finding.commands) == ("replication job 100-0 to pve02 is disabled", (STATUS,))
+    assert finding.message == "replication job 100-0 to pve02 is disabled"
+    assert finding.commands == (STATUS, "fab replication.create 100 pve01")
 
 
 @pytest.mark.parametrize(("extent", "command"), [("complete", "fab guest.start 103"), ("rotated", "")])

@@ -21,6 +21,7 @@ from pvefleet.core.findings import (
     replication,
 )
 from pvefleet.core.findings.backups import BACKUP_OLDER_THAN_RPO, BACKUP_RPO_UNKNOWN
+from pvefleet.core.findings.drill import NO_COPY_ELSEWHERE, NODE_IS_NEEDED_FOR_QUORUM, SURVIVAL_UNKNOWN
 from pvefleet.core.findings.kernel import TASK_STALLED
 from pvefleet.core.findings.network import CUT_OFF_BY_FIREWALL, NODE_CUT_OFF
 from pvefleet.core.findings.site import SITE_NOT_STARTED
@@ -45,7 +46,9 @@ _RANKS: Mapping[str, int] = {code: rank for rank, code in enumerate((*_OUTAGES, 
 
 _UNREAD = (output.SOURCE_UNREAD, guests.GUEST_CONFS_UNREAD, replication.JOB_FROM_UNLISTED_NODE)
 """The findings about something that could not be read."""
+_LESS_REDUNDANCY = (ha.HA_CANNOT_RECOVER, NO_COPY_ELSEWHERE, NODE_IS_NEEDED_FOR_QUORUM, SURVIVAL_UNKNOWN)
 _LESS_CAPACITY = (
+    *_LESS_REDUNDANCY,
     *(ha.RULE_VIOLATED, ha.RULE_WITHOUT_NODE, ha.NODE_WOULD_RUN_OUT_OF_MEMORY, ha.GUEST_BOUND_TO_ITS_NODE),
     *(ha.RULE_MOVES_GUEST_TO_UNFIT_NODE, replication.HA_NODE_WITHOUT_REPLICA),
 )
@@ -93,7 +96,10 @@ _AFTER_OUTAGE_OF_ITS_NODE = (
     *(certificates.CERTIFICATE_MISSING, certificates.NO_CERTIFICATE_SERVED),
     *(*_UNREAD, STORAGE_NOT_ONLINE, health.NTP_NOT_SYNCHRONIZED),
 )
-_AFTER_ANY_OUTAGE = (ceph.OSDS_DOWN_WITH_NODE, guests.GUEST_CONFS_DIFFER, links.RETRANSMITS, BACKUP_RPO_UNKNOWN)
+_AFTER_ANY_OUTAGE = (
+    *(ceph.OSDS_DOWN_WITH_NODE, guests.GUEST_CONFS_DIFFER, links.RETRANSMITS, BACKUP_RPO_UNKNOWN),
+    *_LESS_REDUNDANCY,
+)
 """The findings that the outage of one node causes on other nodes, or for the whole cluster."""
 _NEEDS_OWN_ACTION = (
     *(ha.FENCING_OVERDUE, ha.HA_GUEST_IN_ERROR),

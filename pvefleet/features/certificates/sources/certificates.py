@@ -12,7 +12,7 @@ from pvefleet.facts.pve.fingerprint import CA_CERTIFICATE
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source, yes_or_no
 from pvefleet.features.certificates.sources import key_pairs
-from pvefleet.features.certificates.sources.handshake import CONNECT
+from pvefleet.features.certificates.sources.handshake import CONNECT, FIND_ADDRESS
 from pvefleet.features.certificates.sources.key_pairs import KeyPair, KeyRole, KeyState
 
 NODE_CERTIFICATE = "/etc/pve/local/pve-ssl.pem"
@@ -79,8 +79,8 @@ for f in {CUSTOM_CERTIFICATE} {NODE_CERTIFICATE} {CA_CERTIFICATE}; do
   elif [ "$f" != {CUSTOM_CERTIFICATE} ]; then echo "missing=$f"; fi
 done
 """
-_ASK_PVEPROXY = rf"""{CONNECT}
-pem=$(connect | openssl x509 2>/dev/null) ||
+_ASK_PVEPROXY = rf"""{FIND_ADDRESS}
+pem=$({CONNECT} | openssl x509 2>/dev/null) ||
   {{ echo "$at:8006 shows no certificate" >&2; exit 1; }}
 printf '%s\n' "$pem" | {_SHOW}
 """
