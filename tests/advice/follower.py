@@ -243,6 +243,9 @@ class _Follower:
     def _follow_command(self, command: str) -> bool:
         """Run a pvefleet command and follow what it prints. Return whether it was run."""
         program, *arguments = [token for token in shlex.split(self._filled(command)) if token != "--json"] or [""]
+        if "--watch" in arguments:
+            # The next round waits for the result.
+            return False
         if program not in _PROGRAMS or tuple(arguments) == STATUS or arguments[0] == "explain":
             return False
         if not set(_ACCEPTED_CODE.findall(command)) <= set(self.scenario.accepted_risks):

@@ -26,6 +26,7 @@ from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.host.health import HEALTH
+from pvefleet.facts.host.neighbors import NEIGHBORS
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.section import Section
@@ -90,7 +91,7 @@ def all_checks(
         HealthCheck(best_practice_findings),
         HealthCheck(
             partial(survival_findings, objectives=objectives, is_waived=is_waived),
-            reads=(GUEST_CONFIGS, REPLICATION, ZFS, ROOM, BACKUP_LIST),
+            reads=(GUEST_CONFIGS, REPLICATION, ZFS, ROOM, BACKUP_LIST, NEIGHBORS),
             area="DRL",
         ),
         HealthCheck(topology_findings),

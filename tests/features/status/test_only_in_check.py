@@ -30,6 +30,7 @@ SUBJECTS = {
     "kernel-log": {"kernel"},
     "log-disk": {"storages"},
     "md-raid": {"RAID"},
+    "neighbors": {"failover"},
     "network": {"network"},
     "pool-errors": {"storages"},
     "preflight": {"topology"},

@@ -83,7 +83,9 @@ def boot_check_report(cluster: Cluster, names: Sequence[str]) -> BootCheckReport
     rows, findings = [], []
     for node in nodes:
         outcomes = dict(checks.boot_checks(cluster, node))
-        unread_mounts = (node.manual_mounts,) if node.manual_mounts.problem else ()
+        # An older recording lacks the mounts, which has its own finding.
+        is_read = node.manual_mounts.is_read or node.manual_mounts.kind is ProblemKind.NOT_READ
+        unread_mounts = () if is_read else (node.manual_mounts,)
         outcomes["guests"] = CheckOutcome(tuple(system.guest_findings(cluster, node.name)), unread_mounts)
         unknown = {name for name, outcome in outcomes.items() if outcome.unread}
         unread_guests = _unread_guests(cluster, node)
