@@ -64,7 +64,9 @@ def test_qnetd_server_that_no_node_reaches_is_reported_as_one_finding() -> None:
     )
 
     assert codes(report) == [("QDV-W-0001", "lab")]
-    assert report.findings[0].message == "no node is connected to the QNetd server 192.0.2.100:5403"
+    assert report.findings[0].message == (
+        "no node is connected to the QNetd server 192.0.2.100:5403, which is unreachable or rejects them"
+    )
     assert report.qdevice is not None
     assert report.qdevice.votes_cast == 0
 
