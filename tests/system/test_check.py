@@ -35,8 +35,10 @@ def test_cluster_check_reports_only_the_expected_findings_on_a_healthy_lab(opera
 
     codes = [code for code, _ in checked.findings]
     slow = [code for code in codes if code in TOLERATED_LINK_WARNINGS]
-    assert [code for code in codes if code not in slow and code not in EXPECTED_INFO_CODES] == []
-    assert checked.exit == (4 if slow else 0)
+    assert [code for code in codes if code not in slow and code not in EXPECTED_INFO_CODES] == ["DRL-W-0009"], (
+        checked.out
+    )
+    assert checked.exit == 4, "some of the lab's guests have neither a replica nor a backup"
 
 
 @pytest.mark.usefixtures("certified")

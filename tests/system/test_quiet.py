@@ -25,6 +25,8 @@ owner = "a test"
 reason = "it is off on purpose"
 expires = 2099-01-01
 """
+UNPROTECTED_GUESTS = WAIVED.format(code="DRL-W-0009", subject="lab")
+"""Some of the lab's guests have neither a replica nor a backup."""
 
 
 @pytest.fixture
@@ -36,6 +38,7 @@ def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
         lab = Lab.up(directory, nodes=3, block=free_block(FIRST_BLOCK), ha=False, tied=True)
         for node in lab.names:
             Shell(lab).until(node, "test -e /etc/pve/local/pve-ssl.pem && ! corosync-cfgtool -n | grep -q 'mtu: 469$'")
+        lab.hosts_toml.with_name("waivers.toml").write_text(UNPROTECTED_GUESTS)
         return lab
 
     return shared_lab("quiet", start)
@@ -120,7 +123,9 @@ def test_check_gives_no_warning_for_a_powered_off_node_whose_findings_are_waived
     Shell(lab_cluster).until("pve01", "corosync-quorumtool -s | grep -q 'Total votes: *2'")
 
     found = warnings(operator.fab("cluster.check", "--json"))
-    waivers.write_text("".join(WAIVED.format(code=code, subject=subject) for code, subject in found))
+    waivers.write_text(
+        UNPROTECTED_GUESTS + "".join(WAIVED.format(code=code, subject=subject) for code, subject in found)
+    )
     result = operator.fab("cluster.check", "--waivers", str(waivers), "--json")
 
     assert found[0] == ("NOD-E-0001", "pve03")
