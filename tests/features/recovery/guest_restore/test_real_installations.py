@@ -182,7 +182,7 @@ def test_restore_plan_keeps_a_vm_stopped_if_the_backup_lacks_a_disk_and_shows_ho
 
     assert not rows(planned)[101].starts
     assert "would run without the data of scsi1" in rows(planned)[101].why
-    assert advised_commands(planned)[-2:] == [
+    assert advised_commands(planned)[-3:-1] == [
         f"qm set 101 --scsi1 {disk}",
         "fab guest.start 101",
     ]
@@ -201,7 +201,7 @@ def test_restore_plan_shows_how_to_reattach_a_container_mount_point_that_is_not_
     planned = plan(world, "105")
 
     assert not rows(planned)[105].starts
-    assert advised_commands(planned)[-3:-1] == [
+    assert advised_commands(planned)[-4:-2] == [
         f"zfs rename rpool/data/old-{KEY}-subvol-105-disk-1 rpool/data/subvol-105-disk-4",
         "pct set 105 --mp0 local-zfs:subvol-105-disk-4,mp=/data,size=1G",
     ]
