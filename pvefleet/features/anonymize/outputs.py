@@ -28,13 +28,13 @@ TEXT_SOURCES = frozenset(
     guest-ha guest-names guest-processes guest-tasks ha-journal ha-recoveries ha-tasks ha-units ha-watchdog held-guests
     held-run host-key interfaces iscsi-sessions kernel-log key-files key-pairs knet last-seen last-shutdown
     link-neighbours link-pings links load log-disk loop-journals lvs-thin-pools machine machine-states manual-mounts
-    mdstat members memory-usage mounts names network-config next-boot node-folders ntp owed-starts pending-imports
-    pmxcfs pmxcfs-error pool-errors pool-faults pool-states pressure pveversion qdevice quorum reach recent-boot-tasks
-    replication-cfg replication-disks replication-held replication-logs replication-running replication-state
-    replication-storages restore-origin restore-points restore-tests room-files room-host-paths room-machinery
-    room-mappings room-qemu room-storages root-disk silent-tasks snapshot-sizes stopped-daemons storage-version
-    takeovers task-history transfer-networks uid unit-journals unit-states units upgrade vmlist volume-names volumes
-    zfs-datasets zfs-snapshots
+    mdstat members memory-usage mounts names neighbors network-config next-boot node-folders ntp owed-starts
+    pending-imports pmxcfs pmxcfs-error pool-errors pool-faults pool-states pressure pveversion qdevice quorum reach
+    recent-boot-tasks replication-cfg replication-disks replication-held replication-logs replication-running
+    replication-state replication-storages restore-origin restore-points restore-tests room-files room-host-paths
+    room-machinery room-mappings room-qemu room-storages root-disk silent-tasks snapshot-sizes stopped-daemons
+    storage-version takeovers task-history transfer-networks uid unit-journals unit-states units upgrade vmlist
+    volume-names volumes zfs-datasets zfs-snapshots
     """.split()  # noqa: SIM905 - a table
 )
 """Before you add a source, check that :data:`_FIELD` matches its free text and its numeric identifiers."""

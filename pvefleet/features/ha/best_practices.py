@@ -229,20 +229,20 @@ def _active_storages(cluster: Cluster) -> Mapping[str, frozenset[str]]:
 
 def _unmet_need_findings(cluster: Cluster, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield what other nodes lack for a guest that HA may start there, by storage, by resource mapping or by node."""
-    nodes = {node.name: target_node(cluster, node.name) for node in cluster.responding_nodes if node.hardware.or_none}
+    nodes = {name: target_node(cluster, name) for name in {name for user in protected for name in user.other_nodes}}
     doubts: dict[int, list[Doubt]] = defaultdict(list)
     unmet: dict[str, list[tuple[_StartedResource, str, Obstacle]]] = defaultdict(list)
     for resource in protected:
         # A host device has the finding of a bound guest, and the caller reports unread storages and mappings.
         needs = replace(resource.needs, devices=())
         others = replace(needs, storages=frozenset(), mapped=())
-        for name in sorted(resource.other_nodes & nodes.keys()):
+        for name in sorted(resource.other_nodes):
             storages = node_storages(cluster, name)
             not_enabled = (storages.obstacle("a disk", storage) for storage in sorted(needs.storages) if storages)
             obstacles = unmet_needs((*filter(None, not_enabled), *can_start(needs, nodes[name]).obstacles))
             for obstacle in obstacles:
                 unmet[_shared_object(needs, obstacle) or name].append((resource, name, obstacle))
-            if not obstacles:
+            if not obstacles and nodes[name].machinery:
                 doubts[needs.vmid] += can_start(others, nodes[name]).doubts
     yield from (_unmet_need_finding(cluster, subject, found) for subject, found in sorted(unmet.items()))
     yield from doubt_findings(doubts, report=True)

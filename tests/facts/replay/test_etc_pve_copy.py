@@ -128,7 +128,7 @@ def test_secret_files_are_not_opened(pve: Path, monkeypatch: pytest.MonkeyPatch)
         ("sed -i /ring1/d corosync.conf", "only one link"),
         ("echo '}' >>corosync.conf", "syntax error"),
         (f"rm {VM_100}", "the guest does not exist"),
-        (r"printf '\tnodes pve01\n' >>storage.cfg", "pvesm set nas --nodes pve01,pve03,pve02"),
+        (r"printf '\tnodes pve01\n' >>storage.cfg", "pvesm set nas --nodes pve01,pve02"),
         ("sed -i '4,$d' replication.cfg", "replication.create 102 pve01"),
         ("mkdir nodes/old", "old is not a node of the cluster"),
         ("mkdir nodes/old; mv nodes/pve03/qemu-server nodes/old", "still owns 1 guest"),
