@@ -179,7 +179,7 @@ def _findings(
     )
 
 
-def _with_next_attempt(finding: Finding, by_job: Mapping[str | None, JobRow]) -> Finding:
+def _with_next_attempt(finding: Finding, by_job: Mapping[str, JobRow]) -> Finding:
     """Return a finding about a job that would overwrite data, with the time that is left."""
     row = by_job.get(finding.subject)
     if row is None or not row.next_run:
