@@ -217,13 +217,15 @@ class Salvage(Procedure[Premise]):
 
     def _unrecorded_failure(self, cluster: Cluster, vmids: Collection[int]) -> NodeFailure | None:
         """Return the record for the guests that were moved by hand. Only the disks show where they came from."""
-        names, recovered = cluster.names, {vmid for vmid, _ in recovered_guests(cluster)}
+        names, view, recovered = cluster.names, cluster.replication, {vmid for vmid, _ in recovered_guests(cluster)}
         moved = (vmid for vmid, node in rescue.homes_by_disks(cluster) if node == self.node and vmid in vmids)
         moves = tuple(
             Move(vmid, names.in_cluster(cluster.reported_owner(vmid)), is_started=False)
             for vmid in sorted(moved)
             if vmid not in recovered and recorded_entry(cluster, vmid) is None
-            if job_to(cluster.replication, vmid, self.node) or not cluster.replication.jobs_of(vmid)
+            if job_to(view, vmid, self.node) or not view.jobs_of(vmid)
+            # Without the state of the owner's jobs, every replica looks as if the owner had never updated it.
+            if (owner := view.owners.get(view.node_of(vmid))) and owner.states is not None
         )
         is_writable = recorded_starts(cluster).is_read
         return (
