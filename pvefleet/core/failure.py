@@ -31,6 +31,7 @@ class Failure:
         reason: the first specific error of the object's probe. Findings with the same reason on a node are merged.
         is_lasting: no cause is known, and a repetition of the failed command would show nothing new.
         last_failed_at: the last failure; 0 if it is unknown, or if the object is tested with each poll.
+        has_cause: the cause was observed, so only a change that names the object can add anything.
     """
 
     kind: ObjectKind
@@ -42,3 +43,4 @@ class Failure:
     reason: str = ""
     is_lasting: bool = False
     last_failed_at: float = 0.0
+    has_cause: bool = False

@@ -34,6 +34,7 @@ _GENERIC = re.compile(
     r"|QEMU exited with code|network script \S+ failed with status|^command '.*' failed: exit code \d+$"
     r"|Failed with result|(?:Main|Control) process exited|^Failed to start \S+\.service|Start request repeated too"
     r"|Scheduled restart job|^Job for \S+ failed|^See \"systemctl status|^Compilation failed in require"
+    r"|aborted due to compilation errors"
     r"|^BEGIN failed--compilation aborted|^migration (?:aborted|finished with problems)|^[Jj]ob (?:errors|failed)$"
 )
 """These lines only report that something has failed. The reason is in an earlier line."""
@@ -80,6 +81,11 @@ def last_message(output: Sequence[str]) -> str:
 def without_long_lists(error: str) -> str:
     """Shorten each list that is too long to wrap, such as the ciphers of a server, to its first item."""
     return _LONG_LIST.sub(r"\1,...", error)
+
+
+def is_generic(line: str) -> bool:
+    """Check that *line* only reports that something has failed, without a reason."""
+    return _GENERIC.search(line) is not None
 
 
 def first_specific_error(output: Iterable[str]) -> str:

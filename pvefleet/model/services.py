@@ -50,6 +50,12 @@ def is_start_overdue(node: NodeFacts, unit: str) -> bool:
     return status is not None and status.is_queued and not may_be_booting(node, unit)
 
 
+def is_shutting_down(node: NodeFacts) -> bool:
+    """Check that systemd has queued the stop of pmxcfs. That waits for the guests and the other services."""
+    status = _unit_status(node, "pve-cluster").or_none
+    return status is not None and status.has_job and status.active_state == "active"
+
+
 def is_disabled(node: NodeFacts, unit: str) -> bool:
     """Check that *unit* is known not to start at a boot."""
     status = _unit_status(node, unit).or_none

@@ -43,7 +43,7 @@ _PRINT_JOURNAL = f"""\
 _READ_LOOP_JOURNALS = f"""\
 states=$({_SHOW}) || exit
 for unit in $(printf '%s\\n\\n' "$states" | awk -F= '$1 == "Id" {{ id = $2 }} $1 == "NRestarts" {{ restarts = $2 }}
-  !NF {{ if (restarts >= {_LOOP_RESTARTS}) print id; restarts = 0 }}'); do
+  !NF {{ if (restarts) print id; restarts = 0 }}'); do
   unit=${{unit%.service}}
 {_PRINT_JOURNAL}
 done
@@ -63,6 +63,13 @@ for unit; do
   unit=${{unit%.service}}
   [ ! -L "{_INVOCATIONS}/invocation:$unit.service" ] && [ $((stopped += 1)) -le {_MAX_UNITS} ] || continue
 {_PRINT_JOURNAL}
+done
+"""
+_READ_RECENT_ERRORS = f"""\
+for unit in pveproxy {SCHEDULER}; do
+  echo "unit $unit"
+  lines=$(journalctl -q --no-pager -b -u "$unit" -p err --since=-3min -n {_MAX_LINES} -o short-unix) || exit
+  printf '%s\\n' "$lines" | grep -a '^[0-9]' | {WITHOUT_OPTIONS}
 done
 """
 _ENTRY = re.compile(r"(\d{1,12}\.\d+) \S+ (\S+?)(?:\[\d+\])?: (.*)")
@@ -100,11 +107,14 @@ class UnitStatus:
 
     def is_looping(self, machine: Machine | None) -> bool:
         """Check that systemd keeps restarting the unit, and that the unit has not stayed active since."""
-        if self.restarts < _LOOP_RESTARTS:
-            return False
+        is_repeated = self.restarts >= _LOOP_RESTARTS
         if self.active_state == "active":
-            return machine is not None and abs(machine.uptime - self.active_since) < _STABLE_SECONDS
-        return self.has_job or self.active_state in ("activating", "deactivating")
+            return is_repeated and machine is not None and abs(machine.uptime - self.active_since) < _STABLE_SECONDS
+        # During a boot, a unit may fail once because it has started too early.
+        has_failed = self.restarts > 0 and machine is not None and machine.uptime > BOOT_SECONDS
+        if self.active_state == "activating":
+            return is_repeated or has_failed
+        return is_repeated and (self.has_job or self.active_state == "deactivating")
 
 
 def parse_unit_states(answers: Answers) -> Seen[Mapping[str, UnitStatus]]:
@@ -152,3 +162,7 @@ LOOP_JOURNALS = section_of(
     notes_only=True,
 )
 """The journals of the units that systemd has restarted repeatedly. Such a unit has its link most of the time."""
+RECENT_ERRORS = section_of(
+    Source("recent-errors", _READ_RECENT_ERRORS, 4), "the recent errors of services", _parse_journals, notes_only=True
+)
+"""The last errors of the services whose workers can fail while systemd calls the unit active."""

@@ -30,11 +30,11 @@ TEXT_SOURCES = frozenset(
     link-neighbours link-pings links load log-disk loop-journals lvs-thin-pools machine machine-states manual-mounts
     mdstat members memory-usage mounts names neighbors network-config next-boot node-folders ntp owed-starts
     pending-imports pmxcfs pmxcfs-error pool-errors pool-faults pool-states pressure pveversion qdevice quorum reach
-    recent-boot-tasks replication-cfg replication-disks replication-held replication-logs replication-running
-    replication-state replication-storages restore-origin restore-points restore-tests room-files room-host-paths
-    room-machinery room-mappings room-qemu room-storages root-disk silent-tasks snapshot-sizes stopped-daemons
-    storage-version takeovers task-history transfer-networks uid unit-journals unit-states units upgrade vmlist
-    volume-names volumes zfs-datasets zfs-snapshots
+    recent-boot-tasks recent-errors replication-cfg replication-disks replication-held replication-logs
+    replication-running replication-state replication-storages restore-origin restore-points restore-tests room-files
+    room-host-paths room-machinery room-mappings room-qemu room-storages root-disk silent-tasks snapshot-sizes
+    stopped-daemons storage-version takeovers task-history transfer-networks uid unit-journals unit-states units
+    upgrade vmlist volume-names volumes zfs-datasets zfs-snapshots
     """.split()  # noqa: SIM905 - a table
 )
 """Before you add a source, check that :data:`_FIELD` matches its free text and its numeric identifiers."""
@@ -69,7 +69,7 @@ _MESSAGES = {
     "silent-tasks": rf'"last": "({_JSON_TEXT})"',
     "replication-logs": r"\t(.*)",
     "ssh-journal": r"(.+)",
-    **dict.fromkeys(("unit-journals", "loop-journals"), r"^[\d.]+ \S+ \S+: (.*)"),
+    **dict.fromkeys(("unit-journals", "loop-journals", "recent-errors"), r"^[\d.]+ \S+ \S+: (.*)"),
 }
 """For each source that quotes a log, a pattern whose last matching group is a message."""
 _NUMBER = re.compile(r"UPID:\S+|20\d\d[-_]\d\d[-_]\d\d|__replicate_\S+|(?<![^\W_])(\d{4,})(?![^\W_])")

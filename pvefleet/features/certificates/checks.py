@@ -35,6 +35,7 @@ from pvefleet.features.certificates.sources.certificates import (
     CertificateFacts,
 )
 from pvefleet.features.certificates.sources.key_pairs import CA_KEY, KeyRole
+from pvefleet.features.diagnosis.host_health.services import failing_service_findings
 from pvefleet.features.reporting.cluster_findings import cluster_findings
 from pvefleet.features.reporting.fields import common_fields
 from pvefleet.model.cluster import Cluster
@@ -189,6 +190,10 @@ def _expiry_findings(node: ClusterNode, certificate: Certificate, ca_fix: Fix) -
 
 def _proxy_findings(node: ClusterNode, certificates: CertificateFacts, ca_fix: Fix) -> Iterator[Finding]:
     expected, served = certificates.expected, certificates.served.or_none
+    # Workers that die again and again also raise the load.
+    if served is None and (failing := list(failing_service_findings(node, "pveproxy"))):
+        yield from (finding.from_timeouts([certificates.served.source]) for finding in failing)
+        return
     if is_unread_due_to_load(node, certificates.served) or certificates.served.kind is ProblemKind.NOT_READ:
         yield from node_health.unread_source_findings(node, (certificates.served,))
         return

@@ -23,6 +23,8 @@ from pvefleet.model.names import NodeNames
 
 MAX_SUSPECTS = 3
 _RECENT_SECONDS = 86_400
+_CLOSE_SECONDS = 3600
+"""Only its time can connect an unrelated change with a failure."""
 _CLOCK_TOLERANCE = 5.0
 
 
@@ -100,7 +102,9 @@ def suspects(
                 # A deleted item has left no time, so its deletion may be recent.
                 score = relevance + (1 if difference.value else 3)
                 candidates[node, difference.key] = _Candidate(difference, relevance, score)
-    ranked = sorted(_without_parents(candidates), key=lambda candidate: (candidate.score, candidate.at), reverse=True)
+    least = _Relevance.OWN if failure.has_cause else _Relevance.NONE
+    related = (candidate for candidate in _without_parents(candidates) if candidate.relevance >= least)
+    ranked = sorted(related, key=lambda candidate: (candidate.score, candidate.at), reverse=True)
     likely = [candidate for candidate in ranked if ranked[0].score - candidate.score < candidate.max_gap]
     shown = likely[:MAX_SUSPECTS]
     # No rule knows every dependency, so the last change keeps a place.
@@ -119,9 +123,10 @@ def _scored_changes(
     for change in changes:
         transition = change.transition
         lines = changed_lines(transition.before, transition.after) if transition.origin else ()
-        relevance, is_recent = _relevance(transition.key, lines, failure), _is_recent(states, change, failure)
+        age = _reference_time(states, change, failure) - transition.latest
+        relevance, is_recent = _relevance(transition.key, lines, failure), age <= _RECENT_SECONDS
         is_last = is_recent and transition.latest >= newest - _CLOCK_TOLERANCE
-        if relevance or is_last or (is_recent and transition.origin):
+        if relevance or (age <= _CLOSE_SECONDS and (is_last or transition.origin)):
             # A file that was only written again may have the same content as before.
             score = relevance + 2 * is_recent + 1.75 * is_last + (0.5 if transition.origin else 0)
             candidate = _Candidate(change, relevance, score, transition.latest, is_last)
@@ -181,11 +186,10 @@ def _candidate_changes(states: Mapping[str, NodeChanges], failure: Failure, name
                 yield change
 
 
-def _is_recent(states: Mapping[str, NodeChanges], change: Change, failure: Failure) -> bool:
-    """Check that the change came after the last healthy state, or within a day before that or before the failure."""
+def _reference_time(states: Mapping[str, NodeChanges], change: Change, failure: Failure) -> float:
+    """Return the time of the last healthy state or of the first failure, whichever is known and earlier."""
     state = states.get(change.node) or next(iter(states.values()))
-    reference = min(at for at in (state.now, state.healthy_at, failure.first_failed_at) if at)
-    return change.transition.latest >= reference - _RECENT_SECONDS
+    return min(at for at in (state.now, state.healthy_at, failure.first_failed_at) if at)
 
 
 def _relevance(key: Key, lines: Sequence[str], failure: Failure) -> _Relevance:

@@ -80,7 +80,7 @@ def _failed_start_finding(cluster: Cluster, node: str, start: FailedStart) -> Fi
     # A healthy cluster.status does not pay for this import.
     from pvefleet.features.guests.boot_mounts import manual_mounts
     from pvefleet.features.guests.placement.fit import joined_obstacle
-    from pvefleet.features.guests.placement.prerequisites import returned_need, start_obstacles
+    from pvefleet.features.guests.placement.prerequisites import dropped_need, returned_need, start_obstacles
 
     kind, noun = (ObjectKind.VM, "VM") if start.type == "qemu" else (ObjectKind.CONTAINER, "CT")
     error = start.reason or start.errors[-1]
@@ -99,6 +99,9 @@ def _failed_start_finding(cluster: Cluster, node: str, start: FailedStart) -> Fi
             outlook = f"the next boot will bring the fault back, because {mounts} is not in /etc/fstab"
         evidence.insert(0, f"the cause has ended: {need} is available now, but {outlook}")
         return ONBOOT_START_FAILED.finding(str(start.vmid), message, evidence)
+    elif guest and (need := dropped_need(guest, error)):
+        evidence.insert(0, f"the cause has ended: the configuration no longer uses {need}")
+        return ONBOOT_START_FAILED.finding(str(start.vmid), message, evidence)
     failed_at = _failed_start_times(cluster, node, start.vmid)
     # Only its debug log shows why a container does not start.
     needs_debug_log = kind is ObjectKind.CONTAINER and not start.reason
@@ -111,6 +114,7 @@ def _failed_start_finding(cluster: Cluster, node: str, start: FailedStart) -> Fi
         reason="" if cause else start.reason,
         is_lasting=cause is None and (len(failed_at) > 1 or needs_debug_log),
         last_failed_at=max(failed_at, default=start.started_at),
+        has_cause=cause is not None,
     )
     if failure.reason and not failure.is_lasting:
         fix = _CORRECT_AND_START

@@ -27,6 +27,7 @@ from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.guests.room import ROOM
 from pvefleet.facts.host.health import HEALTH
 from pvefleet.facts.host.neighbors import NEIGHBORS
+from pvefleet.facts.host.services import RECENT_ERRORS
 from pvefleet.facts.pve.node_logins import TRANSFER_NETWORKS
 from pvefleet.facts.quorum.preflight import PREFLIGHT
 from pvefleet.facts.section import Section
@@ -100,7 +101,7 @@ def all_checks(
 
 def checked_sections() -> frozenset[Section]:
     """Return every section that some check reads."""
-    details = (BLOCK_DEVICES, CEPH, CERTIFICATES, HEALTH, PREFLIGHT, REBUILD)
+    details = (BLOCK_DEVICES, CEPH, CERTIFICATES, HEALTH, PREFLIGHT, REBUILD, RECENT_ERRORS)
     return frozenset((*STATUS_SECTIONS, *details, *(section for check in all_checks() for section in check.reads)))
 
 

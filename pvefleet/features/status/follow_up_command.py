@@ -16,6 +16,7 @@ from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.findings.guests import IMPORT_PENDING
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.room import STORAGE_STATES
+from pvefleet.facts.host.services import RECENT_ERRORS
 from pvefleet.facts.section import Section
 from pvefleet.features.certificates import checks
 from pvefleet.features.certificates.sources import certificates
@@ -41,7 +42,7 @@ from pvefleet.model.services import ServiceState
 def complete_status(fleet: Fleet, cluster: Cluster, standbys: tuple[Cluster, ...] = ()) -> StatusReport:
     """Return the report for the first poll. Poll again if a suspected fault must be confirmed."""
     for_storage, without_tls = _storage_sections(cluster), _nodes_without_tls(cluster)
-    for_tls = [certificates.CERTIFICATES] if without_tls else []
+    for_tls = [certificates.CERTIFICATES, RECENT_ERRORS] if without_tls else []
     # There may be thousands of configurations, so they are read only if a finding depends on them.
     configs = [GUEST_CONFIGS] if for_storage or may_have_lost_disks(cluster.replication) else []
     # A poll is not atomic: it can see a migration's last import together with the guest's arrival.

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from pvefleet.core.advice import Effect, Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.failure import Failure, ObjectKind
-from pvefleet.core.failure_reason import first_specific_error
+from pvefleet.core.failure_reason import first_specific_error, is_generic
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings import ceph, ha
 from pvefleet.core.findings.catalogue import kind_by_code
@@ -22,6 +22,7 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.services import LOOP_JOURNALS, UNIT_JOURNALS, WEB_DAEMONS, JournalEntry
 from pvefleet.model.membership import membership
+from pvefleet.model.nodes.failing_services import reinstall_fix
 from pvefleet.model.services import ServiceState, service_state
 
 _UNIT_OF: dict[str, str] = {
@@ -129,8 +130,14 @@ def failure_lines(journal: Sequence[JournalEntry]) -> list[str]:
     elif ends and starts and journal[start].message.startswith("Started "):
         own = [entry for entry in own if entry.at >= ends[0].at - _CRASH_SECONDS]
     errors = [entry for entry in own if _ERROR.search(entry.message)] or own[-1:]
-    quoted = list(dict.fromkeys(entry.message for entry in errors))[:_MAX_ERRORS]
-    return [line[:_MAX_LENGTH] for line in (*quoted, *(entry.message for entry in ends[:1]))]
+    messages = list(dict.fromkeys(entry.message for entry in errors))
+    quoted = [message for message in messages if not is_generic(message)] or messages
+    return [_shortened(line) for line in (*quoted[:_MAX_ERRORS], *(entry.message for entry in ends[:1]))]
+
+
+def _shortened(message: str) -> str:
+    """Cut a long message, and the list of directories in which Perl has searched for a module."""
+    return message.partition(" (@INC ")[0][:_MAX_LENGTH]
 
 
 def _journals(node: NodeFacts) -> dict[str, tuple[JournalEntry, ...]]:
@@ -172,6 +179,8 @@ def _with_failure(finding: Finding, node: NodeFacts, unit: str) -> Finding:
     reason, failed_at = _reason(journals[unit]), _failure_times(journals[unit])
     alike = [other for other in journals if other == unit or (reason and _reason(journals[other]) == reason)]
     attempts = sum(len(_failure_times(journals[other])) for other in alike)
+    if reinstall := reinstall_fix(node.name, reason):
+        finding = finding.with_advice((*reinstall, *(step for step in finding.advice if step not in reinstall)))
     starts = next((step.effect for step in finding.advice if step.command), None) is Effect.STARTS_UNIT
     has_no_cause = kind_by_code(finding.code).has_generic_fix(finding) or starts
     failure = Failure(
@@ -183,6 +192,7 @@ def _with_failure(finding: Finding, node: NodeFacts, unit: str) -> Finding:
         reason=reason if has_no_cause else "",
         is_lasting=has_no_cause and (attempts > 1 or any(_NOT_EXECUTED.search(row.message) for row in journals[unit])),
         last_failed_at=max(failed_at, default=0.0),
+        has_cause=bool(reinstall),
     )
     others = " ".join(other for other in alike if other != unit and other in _STARTS_SAFELY)
     start = native_step(f"Also start the other services on {node.name}", f"systemctl start {others}", node=node.name)
@@ -193,7 +203,7 @@ def _with_failure(finding: Finding, node: NodeFacts, unit: str) -> Finding:
 
 def _reason(journal: Sequence[JournalEntry]) -> str:
     """Return the first specific error of a unit that has failed. systemd's own messages are alike for all units."""
-    own = {entry.message[:_MAX_LENGTH] for entry in journal if entry.program != "systemd"}
+    own = {_shortened(entry.message) for entry in journal if entry.program != "systemd"}
     lines = [line for line in failure_lines(journal) if line in own]
     return first_specific_error(lines) if _failure_times(journal) else ""
 

@@ -120,3 +120,73 @@ def test_the_check_names_what_the_workstation_lacks_for_an_emergency(tmp_path):
     assert [(finding.code, finding.subject) for finding in found] == [
         ("WKS-W-0001", subject) for subject in ("ping", "ipmitool", "pve02")
     ]
+
+
+def log_errors(world, node, unit, message, ages):
+    lines = "".join(f"{world[node].now - age:.6f} {node} {unit}[900]: {message}\n" for age in ages)
+    world[node].overrides["recent-errors"] = (0, f"unit {unit}\n{lines}", "")
+
+
+def test_a_pveproxy_whose_workers_keep_dying_is_reported_with_their_error():
+    world = make_drain_world()
+    error = "unable to open log file '/var/log/pveproxy/access.log' - No such file or directory"
+    log_errors(world, "pve02", "pveproxy", error, (2, 1))
+    assert problems(world, "cluster.check") == [], "a service that answers works, whatever it logs"
+
+    world["pve02"].overrides["failed-handshake"] = (0, "yes\n", "")
+    world["pve02"].overrides["certificate-served"] = (124, "", "")
+
+    (finding,) = problems(world)
+    assert finding.message == f"service pveproxy keeps failing on pve02: {error}"
+    assert finding.commands == ("dpkg -S /var/log/pveproxy", "systemctl reload pveproxy")
+
+
+@pytest.mark.parametrize(
+    ("message", "ages", "is_reported"),
+    [
+        ("jobs: can't lock file '/var/lock/pve-manager/vzdump-nightly.lck' - can't open file", (70, 10), True),
+        ("jobs: can't lock file '/var/lock/pve-manager/vzdump-nightly.lck' - can't open file", (10,), False),
+        ("jobs: can't lock file '/var/lock/pve-manager/vzdump-nightly.lck' - can't open file", (170, 110), False),
+        ("jobs: cfs-lock 'file-jobs_cfg' error: no quorum!", (70, 10), False),
+    ],
+)
+def test_the_check_reports_a_scheduler_that_fails_in_every_minute(message, ages, is_reported):
+    world = make_drain_world()
+    log_errors(world, "pve02", "pvescheduler", message, ages)
+
+    found = [finding.commands for finding in problems(world, "cluster.check")]
+
+    assert found == [("systemctl reload pvescheduler",)] * is_reported
+
+
+@pytest.mark.parametrize(
+    ("error", "command"),
+    [
+        ("Can't locate Filesys/Df.pm in @INC (@INC entries checked: /etc/perl)", "dpkg -S Filesys/Df.pm"),
+        ("syntax error at /usr/share/perl5/PVE/Tools.pm line 200", "dpkg -S /usr/share/perl5/PVE/Tools.pm"),
+    ],
+)
+def test_the_first_failed_start_of_a_damaged_service_leads_to_its_package(error, command):
+    world = make_drain_world()
+    node = world["pve02"]
+    node.units["pveproxy"], node.unit_restarts["pveproxy"], node.start_errors["pveproxy"] = (
+        "activating",
+        (1, 0.0),
+        error,
+    )
+
+    (finding,) = problems(world)
+
+    assert finding.commands[0] == command
+    assert "/etc/perl" not in " ".join(finding.evidence)
+
+
+def test_the_status_advises_no_start_on_a_node_that_is_shutting_down():
+    world = make_drain_world()
+    world["pve02"].units.update(pvestatd="inactive", pveproxy="inactive")
+    world["pve02"].queued_units = {"pve-cluster"}
+
+    (finding,) = problems(world)
+
+    assert finding.message == "pve02 is stopping its services, as during a shutdown"
+    assert "systemctl" not in finding.fix

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
-from pvefleet.core.advice import native_step
+from pvefleet.core.advice import native_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.health import SERVICE_DOWN, STATUS_DAEMON_STALLED
-from pvefleet.core.formatting import span
+from pvefleet.core.formatting import listed, span
+from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.host.services import HA_DAEMONS, SCHEDULER, UNITS, WEB_DAEMONS
 from pvefleet.features.diagnosis.host_health.hung_mounts import has_blocked_storage, hung_storages, suspected_storages
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
+from pvefleet.model.nodes.failing_services import reinstall_fix, repeated_error
 from pvefleet.model.nodes.overload import overload_findings
-from pvefleet.model.services import ServiceState, is_disabled, is_start_overdue
+from pvefleet.model.services import ServiceState, is_disabled, is_shutting_down, is_start_overdue
 
 OPTIONAL_WITHOUT_HA = ("pve-ha-crm", "pve-ha-lrm")
 _CHECKED = ("pve-cluster", SCHEDULER, *HA_DAEMONS)
@@ -28,15 +31,34 @@ _EFFECTS = {
 }
 _HA_EFFECT = "HA could not run guests on this node"
 _DESCRIPTIONS = {ServiceState.RESTARTING: "restarting in a loop", ServiceState.STARTING: "still waiting to start"}
+_WAIT = (pvefleet_step("Wait until the node is back", TaskCall("cluster.status --watch 10")),)
 _LIST_JOBS = (native_step("Find the job that blocks it on {subject}", "systemctl list-jobs", node="{subject}"),)
 
 
 def daemon_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for each service that should run and does not, unless another finding reports that."""
     for node in cluster.responding_nodes:
-        for unit in UNITS:
-            if _is_faulty(cluster, node, unit) and not _has_own_finding(node, unit):
-                yield _service_finding(node, unit)
+        faulty = [unit for unit in UNITS if _is_faulty(cluster, node, unit) and not _has_own_finding(node, unit)]
+        if faulty and is_shutting_down(node):
+            message = f"{node.name} is stopping its services, as during a shutdown"
+            yield replace(
+                SERVICE_DOWN.finding(node.name, message, [f"not running: {listed(faulty)}"], fix=_WAIT), failure=None
+            )
+            continue
+        yield from (_service_finding(node, unit) for unit in faulty)
+        yield from failing_service_findings(node, SCHEDULER)
+
+
+def failing_service_findings(node: ClusterNode, unit: str) -> Iterator[Finding]:
+    """Yield a finding if the running *unit* keeps logging the same error."""
+    if error := repeated_error(node, unit):
+        # Unlike a restart, a reload lets running jobs and open consoles continue.
+        reload = native_step(f"Reload the service on {node.name}", f"systemctl reload {unit}", node=node.name)
+        message, fix = (
+            f"service {unit} keeps failing on {node.name}: {error}",
+            (*reinstall_fix(node.name, error), reload),
+        )
+        yield SERVICE_DOWN.finding(node.name, message, [_EFFECTS[unit]], fix=fix, affected=(unit,))
 
 
 def _is_faulty(cluster: Cluster, node: ClusterNode, unit: str) -> bool:

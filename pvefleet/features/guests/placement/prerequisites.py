@@ -65,6 +65,14 @@ def returned_need(cluster: Cluster, guest: Guest, error: str) -> str:
     return f"{absent[1]} {absent[2]}" if absent[2] in present else ""
 
 
+def dropped_need(guest: Guest, error: str) -> str:
+    """Return the volume, storage or bridge whose absence *error* reports, if the guest no longer uses it."""
+    if (absent := _ABSENT.search(error)) is None or guest.conf is None:
+        return ""
+    name = re.compile(rf"(?<![\w-]){re.escape(absent[2])}(?![\w-])")
+    return "" if any(name.search(value) for _, value in guest.conf.options) else f"{absent[1]} {absent[2]}"
+
+
 def migration_obstacles(
     cluster: Cluster, guest: Guest, target: str, storage_map: StorageMap = SAME_STORAGES, *, live: bool = True
 ) -> Iterator[Obstacle]:

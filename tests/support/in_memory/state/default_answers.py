@@ -26,6 +26,9 @@ class DefaultAnswers:
     def _failed_handshake(self, node: WorldNode) -> Answer:
         return 0, "no\n", ""
 
+    def _recent_errors(self, node: WorldNode) -> Answer:
+        return 0, "unit pveproxy\nunit pvescheduler\n", ""
+
     def _manual_mounts(self, node: WorldNode) -> Answer:
         return 0, "", ""
 
