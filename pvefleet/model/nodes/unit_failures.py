@@ -15,15 +15,15 @@ from pvefleet.core.findings.catalogue import kind_by_code
 from pvefleet.core.findings.certificates import NO_CERTIFICATE_SERVED
 from pvefleet.core.findings.health import HOSTNAME_RESOLVES_WRONG, SERVICE_DOWN
 from pvefleet.core.findings.node import HOSTNAME_MISMATCH
-from pvefleet.core.findings.pmxcfs import PMXCFS_NOT_RUNNING
-from pvefleet.core.findings.quorum import COROSYNC_NOT_RUNNING, QDEVICE_NOT_RUNNING
+from pvefleet.core.findings.pmxcfs import PMXCFS_DISCONNECTED, PMXCFS_NOT_RUNNING
+from pvefleet.core.findings.quorum import COROSYNC_NOT_RUNNING, JUST_BOOTED, QDEVICE_NOT_RUNNING
 from pvefleet.core.findings.replication import REPLICATION_OVERDUE, REPLICATION_STALLED
 from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.services import LOOP_JOURNALS, UNIT_JOURNALS, WEB_DAEMONS, JournalEntry
 from pvefleet.model.membership import membership
 from pvefleet.model.nodes.failing_services import reinstall_fix
-from pvefleet.model.services import ServiceState, service_state
+from pvefleet.model.services import ServiceState, is_shutting_down, service_state
 
 _UNIT_OF: dict[str, str] = {
     PMXCFS_NOT_RUNNING: "pve-cluster",
@@ -35,6 +35,10 @@ _UNIT_OF: dict[str, str] = {
 """The unit, or the unit template, that a finding reports as down on the node that is its subject."""
 _UNIT_ON_ANY_NODE: dict[str, str] = {ha.NO_CRM_MASTER: "pve-ha-crm", ceph.NO_MANAGER: "ceph-mgr@"}
 _UNITS_IN_AFFECTED = (SERVICE_DOWN, ha.HA_DAEMON_DOWN, ha.LRM_UNRESPONSIVE, ha.IDLE_LRM_UNRESPONSIVE)
+_PASSING: dict[str, tuple[str, ...]] = {
+    JUST_BOOTED: (JUST_BOOTED, PMXCFS_DISCONNECTED),
+    SERVICE_DOWN: (ha.HA_DAEMON_DOWN, ha.LRM_STOPPING),
+}
 _NEED_SCHEDULER = (REPLICATION_OVERDUE, REPLICATION_STALLED)
 _NEED_PMXCFS = frozenset(
     {"pvedaemon", "pveproxy", "pvestatd", "pvescheduler", "pve-firewall", "pve-ha-crm", "pve-ha-lrm"}
@@ -112,8 +116,19 @@ def explain_stopped_services(facts: ClusterFacts, findings: Sequence[Finding]) -
         return list(findings)
     explained = [_with_reason(facts, finding) for finding in findings]
     for node in facts.responding_nodes:
-        explained = _merge_consequences(node, explained)
+        explained = _merge_consequences(node, _merge_transition(node, explained))
     return explained
+
+
+def _merge_transition(node: NodeFacts, findings: list[Finding]) -> list[Finding]:
+    """Keep one finding about a node that is booting or shutting down, instead of one for each service."""
+    own = [finding for finding in findings if finding.subject == node.name]
+    code = SERVICE_DOWN if is_shutting_down(node) else JUST_BOOTED
+    if (first := next((finding for finding in own if finding.code == code), None)) is None:
+        return findings
+    return [
+        finding for finding in findings if finding is first or finding not in own or finding.code not in _PASSING[code]
+    ]
 
 
 def failure_lines(journal: Sequence[JournalEntry]) -> list[str]:
