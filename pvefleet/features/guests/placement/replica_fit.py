@@ -95,10 +95,18 @@ def overwrite_findings(cluster: Cluster, copy: JobPlace) -> Iterator[Finding]:
 
 
 def unusable_replica_findings(cluster: Cluster, copy: JobPlace) -> Iterator[Finding]:
-    """Yield a finding if every run of an existing job fails, as after an interrupted first replication.
+    """Yield a finding if every run of an existing job fails: with an encrypted disk, or after an interrupted first run.
 
     A pending import must be ended before its volume is renamed.
     """
+    source = pool_of(cluster, copy.owner)
+    # An old target does not make the run fail, so only the source's version counts.
+    if (
+        source
+        and source.version
+        and (why := why_unsendable(_datasets(cluster, copy), (copy.owner, source), (copy.owner, source)))
+    ):
+        yield ENCRYPTED_DISK_NOT_REPLICABLE.finding(copy.job, why, source=copy.owner, target=copy.target)
     found = target_only_data(cluster, copy.job, source=copy.owner, target=copy.target) or ()
     if unrelated := tuple(_unrelated_volume_findings(copy, found)):
         yield from tuple(blocking_import_findings(cluster, ((copy.target, copy.guest),))) or unrelated
