@@ -72,8 +72,14 @@ def uninstall(c, plan=False, yes=False):
     return uninstall_agent(c.fleet, plan=plan, yes=yes)
 
 
-@fleet(preconnect=True, help={"alerts": "On a node: check the cluster and send the alerts that are due instead."})
-def record(c, alerts=False):
+@fleet(
+    preconnect=True,
+    help={
+        "alerts": "On a node: check the cluster and send the alerts that are due instead.",
+        "guard": "On a node: make one pass of the guard instead. The agent does this after a node failure.",
+    },
+)
+def record(c, alerts=False, guard=False):
     """Update the nodes' black boxes now.
 
     Records the current cluster state on each node, as the timer from
@@ -81,6 +87,10 @@ def record(c, alerts=False):
     Exit codes: 0 done, 3 the agent is not installed on any node, 11 no node
     reachable, 20 failed on some nodes.
     """
+    if guard:
+        from pvefleet.features.agent.guard.command import guard_data
+
+        return guard_data(c.fleet)
     if alerts:
         from pvefleet.features.agent.alert_command import send_due_alerts
 

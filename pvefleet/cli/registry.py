@@ -89,6 +89,7 @@ FUNCTIONS = {
     "resume_runbook": "pvefleet.features.runbooks.run_command:resume",
     "close_runbook": "pvefleet.features.runbooks.run_command:close",
     "rescue_after_run": "pvefleet.features.guests.rescue:rescue_command",
+    "outages_of_failover": "pvefleet.features.failover.outages_command:outages_of_run",
     "examine_failures": "pvefleet.features.diagnosis.failed_step_command:journal_failures",
     "back_up_nodes": "pvefleet.features.recovery.backup.before_change:back_up_nodes",
     "new_announcer": "pvefleet.features.agent.alerts.announcement:Announcer",

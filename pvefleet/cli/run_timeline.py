@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from pvefleet.cli.change import run_context_for
 from pvefleet.cli.fleet import Fleet
+from pvefleet.cli.registry import call_feature
 from pvefleet.cli.runs import run_details, select_run
+from pvefleet.cli.stored_run import stored_procedure
 from pvefleet.engine.journal_copies import read_runs
 from pvefleet.engine.reports.runs import RunNoteReport
 from pvefleet.engine.reports.timeline import NodeQuorum, QuorumPeriod, TimelineReport
@@ -27,12 +29,17 @@ def report_run(fleet: Fleet, run: str) -> TimelineReport | RunNoteReport:
     outcomes = fleet.fan_out(
         lambda node: node.run(argv, timeout=_JOURNAL_TIMEOUT).text, nodes=fleet.nodes, seconds=_JOURNAL_TIMEOUT
     )
+    is_failover = report.procedure == "guest.failover"
+    # The last entry in the journal of a dead node still says that it is quorate.
+    down = () if known.is_runbook else stored_procedure(known).special_hosts.presumed_down
+    journals = {outcome.node: "" if outcome.node in down else outcome.value or "" for outcome in outcomes}
     return TimelineReport(
         cluster=report.cluster,
         run=report,
         seconds=ended - began,
         spans=tuple(step_spans(known.entries, {step.id: step.title for step in report.steps}, began)),
-        quorum=tuple(NodeQuorum(outcome.node, quorum_periods(outcome.value or "", began)) for outcome in outcomes),
+        quorum=tuple(NodeQuorum(node, quorum_periods(journal, began)) for node, journal in journals.items()),
+        guests=call_feature("outages_of_failover", fleet, known, report) if is_failover else (),
     )
 
 

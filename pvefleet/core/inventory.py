@@ -224,6 +224,7 @@ class Policy:
         evidence: the evidence level required to confirm that a node is down. None requires E4 (BMC) for a node that
             has a BMC, and E3 (operator statement) otherwise. With None, a statement can replace an unreachable BMC.
         backup_rpo_seconds, backup_exempt, max_snapshots, max_snapshots_exempt: see :class:`GuestObjectives`.
+        guard: whether the agent protects unreplicated data after a node failure. ``node.install`` applies it.
     """
 
     connect_seconds: float = 7.0
@@ -243,6 +244,7 @@ class Policy:
     backup_exempt: str = ""
     max_snapshots: int | None = None
     max_snapshots_exempt: str = ""
+    guard: bool = True
 
     @property
     def guest_objectives(self) -> GuestObjectives:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from pvefleet.facts.agent.black_box import BLACK_BOX
 from pvefleet.facts.agent.boot_records import BOOT_RECORDS, TASK_HISTORY
+from pvefleet.facts.agent.guard import GUARD
 from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
@@ -30,6 +31,7 @@ from pvefleet.facts.pve.node_logins import NODE_LOGINS, TRANSFER_NETWORKS
 from pvefleet.facts.runs.held_run import RUNS
 from pvefleet.facts.section import Section
 from pvefleet.facts.storage.boot_mounts import MANUAL_MOUNTS
+from pvefleet.facts.storage.disk_ages import DISK_AGES
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import ZFS
@@ -167,6 +169,19 @@ def _has_a_guest_with_copies_in_ha_error(facts: ClusterFacts) -> bool:
     return False
 
 
+def _has_kept_disks(facts: ClusterFacts) -> bool:
+    """Check for a disk that the guard has salvaged, and that still exists."""
+    for node in facts.responding_nodes:
+        guard = seen.or_none if (seen := node.get(GUARD)) else None
+        if (
+            guard
+            and guard.kept_disks
+            and any(held.dataset in guard.kept_disks for held in node[REPLICATION].held.or_else(()))
+        ):
+            return True
+    return False
+
+
 def _has_a_disabled_job(facts: ClusterFacts) -> bool:
     files = (node[REPLICATION].jobs.or_none for node in facts.responding_nodes)
     return any(job.disabled for file in files if file for job in file.jobs)
@@ -206,7 +221,8 @@ SALVAGE_DATA = AdviceNeed(
 START_UNLOCKED_GUEST = AdviceNeed((GUESTS, HELD_GUESTS), _has_a_lock_without_task)
 CONFIRM_OWED_GUEST = AdviceNeed((GUEST_CONFIGS, TASK_HISTORY), _may_owe_a_guest)
 FIND_OLD_VOLUMES = AdviceNeed((LOCAL_VOLUMES, ZFS, REPLICATION), _may_have_old_volumes)
-FIND_RECOVERED_GUESTS = AdviceNeed((HA_RECOVERIES, GUEST_CONFIGS, TASK_HISTORY), _has_an_ha_node_crashed)
+FIND_RECOVERED_GUESTS = AdviceNeed((HA_RECOVERIES, GUEST_CONFIGS, TASK_HISTORY, DISK_AGES), _has_an_ha_node_crashed)
+LIST_KEPT_DISKS = AdviceNeed((DISK_AGES,), _has_kept_disks)
 FIND_CRASHED_GUESTS = AdviceNeed(
     (BOOT_RECORDS, RUNNING_BEFORE_BOOT, GUEST_CONFIGS, TASK_HISTORY), _may_have_lost_a_guest_in_a_crash
 )
@@ -226,6 +242,7 @@ NEEDS = (
         FIND_RECOVERED_GUESTS,
         FIND_CRASHED_GUESTS,
         FIND_COPY,
+        LIST_KEPT_DISKS,
         FIND_RESCUE,
         END_RESTART_LOOP,
         WAIT_FOR_COROSYNC,

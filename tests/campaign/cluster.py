@@ -43,12 +43,14 @@ def log(text: str) -> None:
 
 
 @contextmanager
-def new_cluster(directory: Path, *, zfs: bool, ha: bool) -> Iterator[Cluster]:
+def new_cluster(directory: Path, *, zfs: bool, ha: bool, real_timers: bool = False) -> Iterator[Cluster]:
     """Start a lab without guests. Without HA, Proxmox VE's timeouts can be shorter."""
     stop_shared_labs()
     # A new membership must form before the shortened watchdog expires. Storage VMs starve corosync for too long.
     token, scale = SHORT_TOKEN_MS if ha and not zfs else None, 0.125 if ha else 0.08
-    lab = Lab.up(directory, guests=0, block=free_block(201), token=token, scale=scale, zfs=zfs, tied=True)
+    lab = Lab.up(
+        directory, guests=0, block=free_block(201), token=token, scale=1 if real_timers else scale, zfs=zfs, tied=True
+    )
     try:
         lab.hosts_toml.write_text(lab.hosts_toml.read_text().replace("connect_seconds = 4", "connect_seconds = 2"))
         if zfs:
@@ -196,12 +198,12 @@ class Cluster:
             )
 
     def live_records(self, guest: Guest) -> frozenset[Record]:
-        return frozenset(self._records(self.owner(guest), rf"/(vm|subvol)-{guest.vmid}-disk-\d+$"))
+        return frozenset(self.records(self.owner(guest), rf"/(vm|subvol)-{guest.vmid}-disk-\d+$"))
 
     def salvaged_records(self) -> set[Record]:
-        return {record for node in self.running for record in self._records(node, "/salvage-")}
+        return {record for node in self.running for record in self.records(node, "/salvage-")}
 
-    def _records(self, node: str, pattern: str) -> Iterator[Record]:
+    def records(self, node: str, pattern: str) -> Iterator[Record]:
         for dataset in shell(self.lab, node, "zfs list -H -o name").split():
             if re.search(pattern, dataset):
                 lines = shell(self.lab, node, _READ, dataset).replace("\0", "").splitlines()

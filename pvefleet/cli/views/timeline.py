@@ -8,6 +8,7 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.cli.views.console import print_labeled
+from pvefleet.cli.views.guest_outages import HEADINGS, outage_rows, print_guest_outages
 from pvefleet.cli.views.rows import Cell, Column, print_rows
 from pvefleet.cli.views.run import phase_label
 from pvefleet.core.advice import fix_parts, remark
@@ -25,6 +26,7 @@ def print_timeline(report: TimelineReport, console: Console) -> None:
     run = report.run
     console.print(Text(f"{run.state.words}: {run.summary or run.procedure}{in_parentheses(run.cluster)}", "title"))
     console.print(Text(f"run {run.id}, started by {run.owner}, {run.started}, {duration(report.seconds)} in total"))
+    print_guest_outages(report.guests, console)
     rows: list[list[Cell]] = [
         [duration(_start(step)), duration(step.ended - _start(step)), _result(step, report), step.title]
         for step in report.spans
@@ -86,6 +88,7 @@ def timeline_page(report: TimelineReport) -> str:
         style=_RUN_STYLES.get(run.state, "warn"),
         accepted=[(risk.code, risk.subject, risk.reason) for risk in run.accepted],
         advice=[fix_parts((step,)) for step in (*map(remark, run.notes), *run.advice)],
+        outages=(HEADINGS, outage_rows(report.guests)),
         whole=total,
         steps=steps,
         quorum=quorum,

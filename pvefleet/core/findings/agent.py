@@ -70,3 +70,21 @@ ALERTS_DROPPED = Kind(
     manual_step("Check the receiver's log"),
     pvefleet_step("A successful test clears this finding", TaskCall("node.test-alert")),
 )
+
+GUARD_MISSING = Kind(
+    "AGT-W-0008",
+    "replicated HA guests have no guard",
+    "If a node fails and returns by itself, replication overwrites what its guests wrote after their last "
+    "replication. An import from the failed node can also roll a recovered guest back, hours later. The agent's guard "
+    "prevents both. It is part of the agent, unless hosts.toml has policy.guard = false.",
+    pvefleet_step("Install the agent with its guard", TaskCall("node.install {nodes}")),
+    acceptable=True,
+)
+
+GUARD_HAS_ACTED = Kind(
+    "AGT-I-0009",
+    "the guard has acted",
+    "The guard has held, released or salvaged a guest's disks after a node failure, or has ended an import. Only "
+    "alerts have this code. The daily check lists the same actions at its top.",
+    pvefleet_step("Show what has happened", TaskCall("cluster.check")),
+)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import manual_step, native_step, pvefleet_step
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.task_call import TaskCall
 
@@ -54,6 +54,26 @@ FAILBACK_STILL_OFF = Kind(
     pvefleet_step("Turn the failback on again", TaskCall("ha.set {vmids} --failback yes")),
     pvefleet_step("confirm that", TaskCall("ha.set {vmids} --failback no"), condition="If it should stay off"),
     acceptable=True,
+)
+
+DATA_WAS_OVERWRITTEN = Kind(
+    "FOV-W-0044",
+    "replication has overwritten the unreplicated data of a recovered guest",
+    "HA started the guest from its replica. Its node then returned, and replication to that node replaced the old "
+    "disks. What the guest wrote between its last replication and the failure is on no disk, unless a backup from "
+    "that time has it. The finding stays until it is waived, or until the recovery is 30 days old.",
+    pvefleet_step("Show how many seconds of writes are missing", TaskCall("node.why {node}")),
+    manual_step("When the guest's users know of the loss, waive this finding in waivers.toml"),
+    acceptable=True,
+)
+
+DATA_WAS_KEPT = Kind(
+    "FOV-I-0045",
+    "salvaged disks have data that the guest lacks",
+    "These are the guest's disks from before the failure of their node. They have the writes after the last "
+    "replication. They use space until you delete them, and nothing deletes them for you.",
+    native_step("Read them on {node}", "{read}", node="{node}"),
+    native_step("delete them", "{delete}", node="{node}", condition="When their data is no longer needed"),
 )
 
 

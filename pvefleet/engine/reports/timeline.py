@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pvefleet.core.errors import ExitCode
+from pvefleet.core.guest_outage import GuestOutage
 from pvefleet.engine.reports.runs import RunReport
 
 
@@ -65,6 +66,7 @@ class TimelineReport:
         spans: the attempts at steps, in the order in which they ended.
         quorum: the quorum history from each node's system journal. A node that lost power could not log that.
         exit_code: 0.
+        guests: for a failover, the downtime and the data loss of each guest that it has moved.
     """
 
     cluster: str
@@ -73,3 +75,4 @@ class TimelineReport:
     spans: tuple[Span, ...]
     quorum: tuple[NodeQuorum, ...]
     exit_code: ExitCode = ExitCode.OK
+    guests: tuple[GuestOutage, ...] = ()

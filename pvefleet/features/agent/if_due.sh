@@ -1,4 +1,4 @@
-# Start a recording, an alert check or the automatic cluster start if it is due. The agent's timer runs this script.
+# Start the guard, a recording, an alert check or the automatic cluster start if it is due. The agent's timer runs this.
 #
 # PROGRAM           the path of pvefleet
 # KEYS              the file with the authorized keys of the members
@@ -49,6 +49,7 @@ alert_if_due() {
   touch begun
   output=$("$PROGRAM" node.record --alerts 2>&1) || echo "$output"
 }
+[ ! -s guard ] || /bin/sh "$BLACK_BOX/guard" tick
 read -r this_boot </proc/sys/kernel/random/boot_id
 if [ -n "$this_boot" ] && [ -s "$SHUTDOWN_MARKER" ] && read -r _ state boot _ <"$SHUTDOWN_MARKER"; then
   # The start has its own unit, because it outlasts this service. The unit's name prevents a second process.

@@ -39,6 +39,7 @@ from pvefleet.facts.agent.alerts import (
     Channel,
 )
 from pvefleet.facts.agent.black_box import KEY_COMMENT_PREFIX
+from pvefleet.facts.agent.guard import DIRECTORY as GUARD_DIRECTORY
 from pvefleet.features.access.prepare import local_key
 from pvefleet.features.access.prepare.report import PrepareState
 from pvefleet.features.agent import installation, single_file
@@ -74,7 +75,15 @@ def install(fleet: Fleet, *, file: str, plan: bool, yes: bool) -> AgentReport:
     installations = _inspect_nodes(fleet)
     others_alert = any("alerts" in found for found in installations.values())
     configured = {
-        name: describe_configuration(configuration, found.get("alerts", ""), others_alert=others_alert)
+        name: "; ".join(
+            filter(
+                None,
+                (
+                    _describe_guard(configuration, found),
+                    describe_configuration(configuration, found.get("alerts", ""), others_alert=others_alert),
+                ),
+            )
+        )
         for name, found in installations.items()
     }
 
@@ -151,7 +160,23 @@ def _plan_removal(name: str, found: InstallState) -> AgentRow:
     if "traces" not in found:
         return AgentRow(name, AgentState.ALREADY, "the agent is not installed")
     note = f"remove {installation.PROGRAM}, the black box and its timer, and the SSH keys that the agent added"
-    return AgentRow(name, AgentState.WOULD, note + ("; switch alerts off" if "alerts" in found else ""))
+    note += "; switch alerts off" if "alerts" in found else ""
+    return AgentRow(name, AgentState.WOULD, note + _describe_release(found))
+
+
+def _describe_guard(configuration: AgentConfiguration, found: InstallState) -> str:
+    if configuration.guard or (configuration.guard is None and "guard" not in found):
+        return (
+            "guard: after a node failure, it holds and renames the ZFS disks that replication would overwrite, and "
+            "ends the imports of a dead sender"
+        )
+    return "guard: off" + _describe_release(found)
+
+
+def _describe_release(found: InstallState) -> str:
+    if not (vmids := found.get("holds", "").split()):
+        return ""
+    return f"; release the held disks of guest {', '.join(vmids)}, so that replication can overwrite their data"
 
 
 def _confirm_nodes(fleet: Fleet, report: AgentReport, *, plan: bool, yes: bool) -> list[str]:
@@ -220,6 +245,7 @@ class AgentConfiguration:
     waiver_count: int = 0
     objectives: Mapping[str, float | str] | None = None
     standbys: tuple[str, ...] | None = None
+    guard: bool | None = None
 
 
 def read_configuration(fleet: Fleet, *, plan: bool) -> AgentConfiguration:
@@ -233,7 +259,12 @@ def read_configuration(fleet: Fleet, *, plan: bool) -> AgentConfiguration:
     text = toml_text(waivers_file) if waivers_file.exists() else "" if alerts else None
     objectives = objectives_of(fleet.policy)
     return AgentConfiguration(
-        alerts, text, len(waivers), objectives if objectives or alerts else None, known_standbys(fleet)
+        alerts,
+        text,
+        len(waivers),
+        objectives if objectives or alerts else None,
+        known_standbys(fleet),
+        fleet.policy.guard,
     )
 
 
@@ -261,6 +292,8 @@ def describe_configuration(configuration: AgentConfiguration, installed: str, *,
 def copy_configuration(node: Node, configuration: AgentConfiguration, *, timeout: float) -> CommandResult:
     """Write the configuration on *node*. The secrets travel on standard input."""
     lines = [_PUT]
+    if configuration.guard is not None:
+        lines.append(f"rm -f {GUARD_DIRECTORY}/off" if configuration.guard else installation.STOP_GUARD)
     if configuration.waivers is not None:
         lines.append(_put(WAIVERS_FILE, configuration.waivers))
     if configuration.objectives is not None:

@@ -12,12 +12,14 @@ from pvefleet.core.node_runtime.scripts import shell_script
 from pvefleet.engine.guard import BASE
 from pvefleet.facts.agent.alerts import ALERTS_DIRECTORY, CHANNELS_FILE, REMOVE_METRICS, SETTINGS_FILE
 from pvefleet.facts.agent.black_box import CHANGE_RECORD, FOLDER, KEY_COMMENT_PREFIX, UNIT
+from pvefleet.facts.agent.guard import DIRECTORY, TAG
 from pvefleet.facts.host.health import TEST_CONF
 from pvefleet.facts.runs.last_shutdown import MARKER_FILE, StartState
 from pvefleet.features.access.prepare.local_key import DROP_IN, KEYS_DIR
 from pvefleet.features.agent.alerts.decision import CHECK_INTERVAL
 from pvefleet.features.agent.alerts.outbox import RETRY_IS_DUE
 from pvefleet.features.agent.alerts.shared_state import RUNTIME_DIRECTORY
+from pvefleet.features.agent.guard import files as guard
 
 _CONF = "/etc/corosync/corosync.conf"
 _HEADING = (
@@ -100,9 +102,17 @@ command -v pvecm >/dev/null || {{ echo "refused this host is not a Proxmox VE no
 if [ -e {FOLDER} ] || [ -e {PROGRAM} ] || [ -e {_UNITS}/{UNIT}.timer ] || [ -e {ALERTS_DIRECTORY} ]
 then echo traces; fi
 [ ! -s {CHANNELS_FILE} ] || echo "alerts $(cat {CHANNELS_FILE})"
+[ ! -e {DIRECTORY}/off ] || echo guard off
+[ ! -d {DIRECTORY}/held ] || echo "holds $(ls {DIRECTORY}/held | xargs)"
 """
 
-_FILES = {f"{_UNITS}/{UNIT}.service": _SERVICE, f"{_UNITS}/{UNIT}.timer": _TIMER, f"{FOLDER}/if-due": IF_DUE}
+_FILES = {
+    f"{_UNITS}/{UNIT}.service": _SERVICE,
+    f"{_UNITS}/{UNIT}.timer": _TIMER,
+    f"{FOLDER}/if-due": IF_DUE,
+    f"{_UNITS}/{TAG}.service": guard.UNIT,
+    guard.SCRIPT: guard.guard_script(PROGRAM),
+}
 _ALL = " ".join((PROGRAM, *_FILES, f"{FOLDER}/version"))
 _WRITE_FILES = "\n".join(f"printf %s {shlex.quote(text)} | cat >{path}.new" for path, text in _FILES.items())
 
@@ -150,12 +160,27 @@ rm -f {FOLDER}/first-run
 systemctl daemon-reload
 systemctl enable --quiet --now {UNIT}.timer
 systemctl is-active --quiet {UNIT}.timer
+# The guard's first start is no boot.
+systemctl is-active --quiet {TAG}.service || {{ touch {guard.RUNTIME}; /bin/sh {guard.SCRIPT} stop; }}
+systemctl enable --quiet --now {TAG}.service
 """
 """Moves the staged files into place. The arguments are the node's turn and the authorized_keys lines of all nodes."""
+
+STOP_GUARD = f"""\
+if [ -s {guard.SCRIPT} ]; then
+  mkdir -p {DIRECTORY} && touch {DIRECTORY}/off
+  systemctl stop {TAG}-watch.service >/dev/null 2>&1 || true
+  /bin/sh {guard.SCRIPT} release-all >/dev/null || {{ echo "the guard's ZFS holds could not be released" >&2; exit 1; }}
+fi
+"""
+"""Turns the guard off, and releases what it holds."""
 
 REMOVE = f"""\
 set -eu
 umask 077
+{STOP_GUARD}\
+systemctl disable --now {TAG}.service >/dev/null 2>&1 || true
+rm -rf {guard.RUNTIME} {DIRECTORY}
 systemctl disable --now {UNIT}.timer >/dev/null 2>&1 || true
 systemctl stop {UNIT}.service >/dev/null 2>&1 || true
 {REMOVE_METRICS}

@@ -24,9 +24,9 @@ TEXT_SOURCES = frozenset(
     backup-list backup-tasks backups block-devices boot-dkms boot-files boot-fstab boot-hostname boot-keys boot-nics
     boot-records boot-units ceph-daemons ceph-noout ceph-osds ceph-status ceph-tree certificate-served
     certificate-signed certificates cluster-files cmap conf-cluster conf-local conf-test corosync-errors corosync-log
-    corosync-version database database-check database-version disk-health dm-status failed-handshake firewall free
-    guest-ha guest-names guest-processes guest-tasks ha-journal ha-recoveries ha-tasks ha-units ha-watchdog held-guests
-    held-run host-key interfaces iscsi-sessions kernel-log key-files key-pairs knet last-seen last-shutdown
+    corosync-version database database-check database-version disk-ages disk-health dm-status failed-handshake firewall
+    free guard guest-ha guest-names guest-processes guest-tasks ha-journal ha-recoveries ha-tasks ha-units ha-watchdog
+    held-guests held-run host-key interfaces iscsi-sessions kernel-log key-files key-pairs knet last-seen last-shutdown
     link-neighbours link-pings links load log-disk loop-journals lvs-thin-pools machine machine-states manual-mounts
     mdstat members memory-usage mounts names neighbors network-config next-boot node-folders ntp owed-starts
     pending-imports pmxcfs pmxcfs-error pool-errors pool-faults pool-states pressure pveversion qdevice quorum reach

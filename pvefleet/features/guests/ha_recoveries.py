@@ -15,10 +15,6 @@ from pvefleet.model.ha.state import HaModel
 from pvefleet.model.replicas.unsalvaged import job_to
 from pvefleet.model.replicas.volumes import local_disks
 
-_FENCING_SECONDS = 300
-"""A fenced node can be booting again before HA recovers its guests."""
-_MAX_OUTAGE_SECONDS = 86400
-
 
 def recovered_guests(cluster: Cluster) -> Iterator[tuple[int, str]]:
     """Yield each guest that is still where a recovery has put it, with its former node.
@@ -46,30 +42,6 @@ def recovered_guests(cluster: Cluster) -> Iterator[tuple[int, str]]:
         is_free = vmid not in moving and _rules_prefer(ha, sid, home)
         if is_free and not owed.may_have_migrated(cluster, vmid, owner, since=recovery.at):
             yield vmid, home
-
-
-def overwritten_guests(cluster: Cluster, node: str) -> Iterator[int]:
-    """Yield the guests that HA has recovered from *node* in its last outage, and whose disks there are gone."""
-    machine, owner = cluster.machines.get(node), cluster.replication.owners.get(node)
-    if machine is None or owner is None or owner.replication_snapshots is None:
-        return
-    saved = [name.rpartition("/")[2] for name in owner.replication_snapshots if "/salvage-" in name]
-    for sid, recovery in cluster.last_ha_recoveries.items():
-        vmid, is_own = int(sid.partition(":")[2]), cluster.names.in_inventory(recovery.source) == node
-        if not is_own or recovery.at > machine.clock - machine.uptime + _FENCING_SECONDS:
-            continue
-        if recovery.at >= machine.clock:
-            # The guests' owners were read before this recovery.
-            continue
-        if recovery.target == recovery.source:
-            # The node was back before the recovery, so the guest has kept its disks.
-            continue
-        has_job, has_returned = job_to(cluster.replication, vmid, node), cluster.reported_owner(vmid) == node
-        was_replaced = has_returned or (has_job and _has_replicated_to(cluster, vmid, node, since=recovery.at))
-        is_recent = machine.clock - recovery.at < _MAX_OUTAGE_SECONDS
-        is_saved = any(f"-{vmid}-disk-" in name for name in saved)
-        if was_replaced and is_recent and cluster.replication.jobs_of(vmid) and not is_saved:
-            yield vmid
 
 
 def _has_replicated_to(cluster: Cluster, vmid: int, node: str, *, since: float) -> bool:

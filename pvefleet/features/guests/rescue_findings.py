@@ -27,18 +27,20 @@ from pvefleet.core.formatting import listed, selector_for
 from pvefleet.core.grouping import grouped
 from pvefleet.facts.advice_needs import RECENT_BOOT_SECONDS
 from pvefleet.features.guests.copy_advice import recovery_from_copy
-from pvefleet.features.guests.ha_recoveries import overwritten_guests
 from pvefleet.features.guests.rescue import RescuedGuest, Stage, moved_guests, start_command
 from pvefleet.features.guests.steps.gates import format_vmids
 from pvefleet.model.advice.advice_facts import with_advice_facts
 from pvefleet.model.cached_per_facts import cached_per_facts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.old_volumes import old_volumes
+from pvefleet.model.guests.outages import overwritten_recoveries, vmid_of
 from pvefleet.model.guests.owed import suspended_failbacks
 from pvefleet.model.ha.failback import failback_commands, failback_enabled
 from pvefleet.model.replicas.jobs import effective_target
 from pvefleet.model.replicas.target_only import target_only_data
 from pvefleet.model.replicas.unreplicated import begins_with_protection, protection_fix
+
+_DAY = 86400
 
 
 def failback_findings(cluster: Cluster) -> Iterator[Finding]:
@@ -61,10 +63,12 @@ def failback_findings(cluster: Cluster) -> Iterator[Finding]:
         if machine and machine.uptime < RECENT_BOOT_SECONDS:
             message = f"HA has recovered {format_vmids(vmids)} from {home}, which is back"
             yield RECOVERED_BY_HA.finding(home, message, affected=vmids)
-    for node, machine in cluster.machines.items():
-        if machine.uptime < RECENT_BOOT_SECONDS and (
-            vmids := sorted(overwritten_guests(with_advice_facts(cluster), node))
-        ):
+    complete = with_advice_facts(cluster)
+    by_node = grouped((complete.names.in_inventory(found.source), found) for found in overwritten_recoveries(complete))
+    for node, recoveries in by_node.items():
+        if (machine := cluster.machines.get(node)) is None or machine.uptime >= RECENT_BOOT_SECONDS:
+            continue
+        if vmids := sorted({vmid_of(recovery) for recovery in recoveries if machine.clock - recovery.at < _DAY}):
             message = f"replication has overwritten the unreplicated data of {format_vmids(vmids)} on {node}"
             yield RECOVERED_DATA_OVERWRITTEN.finding(node, message, affected=vmids, vmids=selector_for(vmids))
 

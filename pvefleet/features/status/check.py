@@ -18,6 +18,7 @@ from pvefleet.core.findings.health import SERVICE_DOWN
 from pvefleet.core.findings.node import NODE_OVERLOADED
 from pvefleet.core.findings.output import SOURCE_NOT_RECORDED, SOURCE_UNREAD
 from pvefleet.core.findings.replication import NOT_REPLICATED
+from pvefleet.core.findings.rescue import RECOVERED_DATA_OVERWRITTEN
 from pvefleet.core.objectives import NO_OBJECTIVES, GuestObjectives
 from pvefleet.core.subject import normalize_subject
 from pvefleet.core.task_call import TaskCall
@@ -43,7 +44,7 @@ from pvefleet.features.guests.sources.guest_volumes import GUEST_VOLUMES
 from pvefleet.features.guests.sources.rebuild import REBUILD
 from pvefleet.features.ha.best_practices import best_practice_findings
 from pvefleet.features.reporting.fields import common_fields, live_state_finding, sort_by_severity
-from pvefleet.features.status import alert_checks, host_health_checks, power_loss_checks
+from pvefleet.features.status import alert_checks, guard_checks, host_health_checks, power_loss_checks
 from pvefleet.features.status.backup_checks import backup_checks
 from pvefleet.features.status.check_report import CheckReport, Waived, Waiver
 from pvefleet.features.status.check_sources import select_findings, source_findings
@@ -95,6 +96,7 @@ def all_checks(
             reads=(GUEST_CONFIGS, REPLICATION, ZFS, ROOM, BACKUP_LIST, NEIGHBORS),
             area="DRL",
         ),
+        *guard_checks.CHECKS,
         HealthCheck(topology_findings),
     )
 
@@ -159,6 +161,7 @@ def check_report(
         waived=waived,
         idle_waivers=tuple(waiver for waiver in waivers if id(waiver) not in used) if not only else (),
         expired_waivers=expired if not only else (),
+        events=guard_checks.recent_events(cluster) if not only else (),
     )
 
 
@@ -188,6 +191,8 @@ def _without_duplicates(findings: Sequence[Finding]) -> Sequence[Finding]:
     def is_covered(finding: Finding) -> bool:
         if finding.code == SERVICE_DOWN:
             return any((finding.subject, unit) in on_node for unit in finding.affected)
+        if finding.code == RECOVERED_DATA_OVERWRITTEN:
+            return True  # The check has a warning for each of these guests.
         if finding.code == SURVIVAL_UNKNOWN:
             return is_unread
         if finding.code == NODE_IS_NEEDED_FOR_QUORUM:

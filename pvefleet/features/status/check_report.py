@@ -37,6 +37,14 @@ class Waived:
 
 
 @dataclass(frozen=True, slots=True)
+class RecentEvent:
+    """Something that has happened in the last 24 hours. *at* is in seconds since the epoch."""
+
+    at: int
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
 class CheckReport(ClusterReport):
     """The findings of all checks.
 
@@ -45,12 +53,14 @@ class CheckReport(ClusterReport):
         waived: findings that a waiver covers. They do not affect the exit code.
         idle_waivers: waivers that match no finding or have expired.
         expired_waivers: the idle waivers that have expired.
+        events: the crashes, the recoveries by HA and the actions of the guard in the last 24 hours, oldest first.
     """
 
     only: tuple[str, ...]
     waived: tuple[Waived, ...]
     idle_waivers: tuple[Waiver, ...]
     expired_waivers: tuple[Waiver, ...] = ()
+    events: tuple[RecentEvent, ...] = ()
 
     @property
     def scope(self) -> str:

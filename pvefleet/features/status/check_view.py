@@ -5,17 +5,29 @@ from __future__ import annotations
 from rich.console import Console
 from rich.text import Text
 
+from pvefleet.cli.views.console import print_labeled
 from pvefleet.cli.views.heading import print_heading, print_report_findings
+from pvefleet.cli.views.local_time import local_time
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.features.status.check_report import CheckReport, TextReport, Waiver
 from pvefleet.features.status.nagios import NagiosReport
+
+_MAX_EVENTS = 20
 
 
 def print_check(report: CheckReport, console: Console) -> None:
     """Print the open findings, one line for each waived finding, and the waivers that have no effect."""
     print_heading(report, [("Only", Text(", ".join(report.only), "warn"))] if report.only else [], console)
     console.print()
+    if report.events:
+        earlier = len(report.events) - _MAX_EVENTS
+        console.print(
+            Text.assemble(("Since yesterday", "title"), f" ({earlier} earlier events are in --json)" * (earlier > 0))
+        )
+        for event in report.events[-_MAX_EVENTS:]:
+            print_labeled(f"  {local_time(event.at, '%a %H:%M:%S')}  ", "unseen", Text(event.text), console)
+        console.print()
     print_report_findings(report, console)
     if report.waived:
         console.print()

@@ -49,6 +49,7 @@ from pvefleet.features.replication.status import replication_findings, replicati
 from pvefleet.features.reporting.cluster_findings import cluster_findings
 from pvefleet.features.reporting.fields import common_fields
 from pvefleet.features.status.crashed_guests import crashed_guest_findings
+from pvefleet.features.status.guard_checks import kept_data_findings
 from pvefleet.features.status.guest_rows import guest_rows
 from pvefleet.features.status.report import (
     LinksReport,
@@ -157,7 +158,7 @@ def status_findings(
     blocked = [_owner(finding) for finding in found if finding.code in _CAUSES[ONBOOT_START_FAILED]]
     add(lambda _: missed_onboot_findings(cluster, [int(vmid) for vmid in blocked if vmid.isdecimal()]))
     add(owed_guest_findings, crashed_guest_findings, suspended_failback_findings)
-    add(leftover_test_findings, kernel_findings, agent_findings, last_seen_findings)
+    add(kept_data_findings, leftover_test_findings, kernel_findings, agent_findings, last_seen_findings)
     found = list(with_start_first(cluster, with_recovery_from_copy(cluster, found)))
     return _merge_consequences(with_start_as_fix(found), stopped_runs_by_guest(cluster))
 

@@ -1,6 +1,7 @@
 """The sections of ``cluster.status``. This module imports only facts, so that the poll can start early."""
 
 from pvefleet.facts.agent.black_box import BLACK_BOX
+from pvefleet.facts.agent.guard import GUARD
 from pvefleet.facts.backup.takeovers import TAKEOVERS
 from pvefleet.facts.guests.held import HELD_GUESTS
 from pvefleet.facts.guests.listing import GUESTS
@@ -28,6 +29,6 @@ SERVICE_SECTIONS = (UNIT_STATES, UNIT_JOURNALS)
 STATUS_SECTIONS = (
     *(REACH, RUNS, GUESTS, MACHINE_STATES, HA, REPLICATION, NEXT_BOOT, BLACK_BOX, LAST_SHUTDOWN),
     *(POOL_STATES, MOUNTS, *USAGE_SECTIONS, *SERVICE_SECTIONS, ISOLATION, HELD_GUESTS, MAPPED_DEVICES),
-    *(ACTIVE_RESTORE_TEST, TAKEOVERS, DATABASE_ERROR, OWED_STARTS, FAILED_HANDSHAKE),
+    *(ACTIVE_RESTORE_TEST, TAKEOVERS, DATABASE_ERROR, OWED_STARTS, FAILED_HANDSHAKE, GUARD),
 )
 """The sections that ``cluster.status`` always reads."""

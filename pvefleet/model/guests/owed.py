@@ -301,6 +301,18 @@ def was_stopped_by_migration(cluster: Cluster, vmid: int) -> bool:
     return any((upid.type, upid.id) == ("vzmigrate", str(vmid)) and upid.starttime >= last.at for upid in failed)
 
 
+def first_start_after(cluster: Cluster, vmid: int, time: float) -> int | None:
+    """Return when the guest was first started after *time*, if a task log shows that."""
+    tasks = _power_tasks(cluster).get(str(vmid), ())
+    return min((task.at for task in tasks if task.is_start and task.at > time), default=None)
+
+
+def was_started_before(cluster: Cluster, vmid: int, time: float) -> bool:
+    """Check that the task logs show a start of the guest before *time*, and no stop between the two."""
+    earlier = [task for task in _power_tasks(cluster).get(str(vmid), ()) if task.at < time]
+    return bool(earlier) and max(earlier).is_start
+
+
 @dataclass(frozen=True, slots=True, order=True)
 class _PowerTask:
     at: int

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Self
 
 from pvefleet.facts.agent.boot_records import TASK_HISTORY, TaskHistory
+from pvefleet.facts.agent.guard import GUARD, Guard
 from pvefleet.facts.backup.jobs import BACKUP_JOBS, BACKUP_TASKS, BackupAttempt, BackupJob
 from pvefleet.facts.backup.takeovers import TAKEOVERS, Takeover
 from pvefleet.facts.cluster_facts import NodeFacts
@@ -19,6 +20,7 @@ from pvefleet.facts.guests.marks import GUEST_MARKS, MarkedGuest
 from pvefleet.facts.guests.owed_starts import OWED_STARTS, OwedStart
 from pvefleet.facts.guests.tasks import CONSOLE_TASKS, GUEST_TASKS, GuestTasks
 from pvefleet.facts.observation import Seen
+from pvefleet.facts.storage.disk_ages import DISK_AGES, DiskAge
 
 if TYPE_CHECKING:
     from parsers.guest_conf import GuestConf
@@ -157,6 +159,16 @@ class NodeGuests(NodeFacts):
     def task_history(self) -> Seen[TaskHistory]:
         """The last 500 to 1,000 tasks of any type."""
         return self[TASK_HISTORY]
+
+    @property
+    def guard(self) -> Seen[Guard]:
+        """The agent's guard: whether it is on, what it holds, and what it has done."""
+        return self[GUARD]
+
+    @property
+    def disk_ages(self) -> Seen[Mapping[str, DiskAge]]:
+        """The creation and the size of the guests' ZFS disks, including salvaged ones."""
+        return self[DISK_AGES]
 
     @property
     def backup_jobs(self) -> Seen[tuple[BackupJob, ...]]:

@@ -7,7 +7,7 @@ cannot be compared, and builds the findings for the engine and for the reports.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step
@@ -15,6 +15,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.findings.failover import UNREPLICATED_DATA
 from pvefleet.core.findings.jobs import REPLICATION_OVERWRITES_DATA
 from pvefleet.core.task_call import TaskCall
+from pvefleet.facts.agent.guard import GUARD, GuardAction
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.held import HELD_GUESTS
@@ -46,6 +47,11 @@ _WITHOUT_FAILBACK = pvefleet_step(
     "turn off its failback, and repeat the change",
     TaskCall("ha.set {subject} --failback no"),
     condition="To let HA manage the guest before {node} is back",
+)
+_UNBLOCK = (
+    manual_step("Remove that obstacle, for example by freeing space on {node}; the guard then continues by itself"),
+    pvefleet_step("Check the result", TaskCall("cluster.status --watch 10")),
+    replace(_SALVAGE, text="salvage it, and delete the salvaged disks", condition="If the data is not needed"),
 )
 _CHECK_SOURCES = (pvefleet_step("Find out what could not be read", TaskCall("cluster.check")),)
 
@@ -137,6 +143,8 @@ def _unsalvaged_finding(facts: ClusterFacts, vmid: int, node: str) -> Finding | 
         return None
     displaced = _displaced_by_job(facts).get(job.id) if job else None
     at_stake = data_at_stake(facts, vmid, node) if displaced and displaced.confirmed else None
+    if held := _held_finding(facts, vmid, node):
+        return held
     if displaced and displaced.at_risk and at_stake and at_stake.is_certain:
         return _overwrite_finding(displaced, at_stake)
     data = _data_only_on(facts, vmid, node, job) or at_stake
@@ -146,6 +154,21 @@ def _unsalvaged_finding(facts: ClusterFacts, vmid: int, node: str) -> Finding | 
     return UNREPLICATED_DATA.finding(
         str(vmid), data.description, data.evidence, fix=fix, affected=(vmid,), node=node, guest=vmid
     )
+
+
+def _held_finding(facts: ClusterFacts, vmid: int, node: str) -> Finding | None:
+    """Return the finding for disks that the guard protects. No replication can overwrite them."""
+    guard = seen.or_none if (seen := facts.node(node).get(GUARD)) else None
+    if guard is None or (hold := guard.holds.get(vmid)) is None or not hold.is_protected:
+        return None
+    message, fix = (
+        f"the guard on {node} holds unreplicated data of guest {vmid}, and is about to salvage it",
+        (_SALVAGE,),
+    )
+    if hold.is_blocked and (entry := guard.last(GuardAction.BLOCKED, vmid)):
+        message = f"replication of guest {vmid} to {node} is blocked to protect unreplicated data: {entry.text}"
+        return UNREPLICATED_DATA.finding(str(vmid), message, fix=_UNBLOCK, affected=(vmid,), node=node, guest=vmid)
+    return UNREPLICATED_DATA.finding(str(vmid), message, fix=fix, affected=(vmid,), node=node, guest=vmid)
 
 
 def awaits_its_disks(facts: ClusterFacts, vmid: int) -> bool:

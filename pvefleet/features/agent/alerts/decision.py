@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from math import inf
 
 from pvefleet.core.finding import Finding, Severity
+from pvefleet.core.findings.agent import GUARD_HAS_ACTED
 from pvefleet.core.findings.quorum import QUORUM_LOST
 from pvefleet.core.grouping import grouped
 from pvefleet.features.agent.alerts.causes import (
@@ -233,7 +234,8 @@ def _resolve(tracked: dict[str, Tracked], snapshot: Snapshot) -> Iterator[AlertE
         if _seconds_until_resolved(entry) <= 0:
             tracked[key] = _ended(entry)
             state, finding = ending(entry.located, entry.data, snapshot.data)
-            yield _event(state, entry, snapshot, finding=finding)
+            if finding.code != GUARD_HAS_ACTED:  # An action is no condition that could end.
+                yield _event(state, entry, snapshot, finding=finding)
 
 
 def _ended(entry: Tracked) -> Tracked:

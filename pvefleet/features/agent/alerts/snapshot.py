@@ -20,6 +20,7 @@ from pvefleet.features.diagnosis.host_health.hung_mounts import hung_storages, s
 from pvefleet.features.status.check import all_checks
 from pvefleet.features.status.check_report import CheckReport
 from pvefleet.features.status.check_sources import AREAS
+from pvefleet.features.status.guard_checks import guard_action_findings
 from pvefleet.model.ceph.health import osd_hosts
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.node import ClusterNode
@@ -88,6 +89,7 @@ def take_snapshot(
     checked = with_run_liveness(cluster, report.findings, announcements)
     open_ = [locate(finding) for finding in checked if finding.severity is not Severity.INFO]
     open_ += map(locate, stopped_runbook_findings(runbooks, has_open_run=bool(cluster.leases)))
+    open_ += map(locate, guard_action_findings(cluster))
     waived = [locate(waived.finding) for waived in report.waived]
     expected = tuple(expected_now(cluster, announcements))
     unexpected = {located.key for located in open_ if not is_expected(located, expected)}

@@ -25,6 +25,7 @@ from pvefleet.features.diagnosis.reboot_cause.outage import (
     Outage,
     ended_boots,
     find_departure,
+    find_early_departure,
     last_joined,
     was_down_too,
 )
@@ -34,6 +35,7 @@ from pvefleet.features.diagnosis.reboot_cause.summary import Investigation, buil
 from pvefleet.features.diagnosis.reboot_cause.verdict import Recorders
 from pvefleet.features.guest_power import was_running
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests import outages as guest_outages
 from pvefleet.model.node import ClusterNode
 
 T = TypeVar("T")
@@ -50,7 +52,7 @@ def node_why(fleet: Fleet, *, last: str, boot: str) -> RebootCauseReport:
     selected = _boot_number("--boot", boot)
     limit = max(selected, _boot_number("--last", last))
     recorded = recording.load_inquiry(fleet.replay) if fleet.replay else None
-    cluster = fleet.facts(*was_running.SECTIONS, BLACK_BOX)
+    cluster = fleet.facts(*was_running.SECTIONS, *guest_outages.READS, BLACK_BOX)
     name = recorded.node if recorded else fleet.targets[0].name
     node = cluster.node(name)
     inquiry = recorded or _inquire(fleet, node, limit)
@@ -174,6 +176,7 @@ class _Investigator:
                 bare,
                 departure=find_departure(logs, nodeid, bare),
                 joined=last_joined(logs, nodeid, before=bare.until),
+                early_departure=find_early_departure(logs, nodeid, bare),
                 black_box=tuple(seen[-1:]),
                 operations=tuple(operations),
             )

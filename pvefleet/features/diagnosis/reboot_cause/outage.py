@@ -16,6 +16,8 @@ UNSYNCED_SECONDS = 360
 """journald writes to disk every five minutes, so a crash can lose that much of the journal."""
 _SHUTDOWN_SECONDS = 600
 """Corosync can stop this long before the last line of a shutdown."""
+_FENCE_SECONDS = 120
+"""A node that HA fences is reset within this time after it has left the cluster."""
 _NOTICED_SECONDS = 30
 """The peers may notice that a node has left only after its next boot has started."""
 MAX_BMC_CLOCK_ERROR = 5.0
@@ -47,6 +49,7 @@ class Outage:
         shift: the node's clock during that boot minus the local clock.
         back_at: when the next boot began; None while the node is down.
         joined: when the node last joined a peer's membership before the outage.
+        early_departure: a peer lost the node without notice, well before the boot ended.
         journal: the end of the node's journal; None if it was not read.
         reset_reasons: what the firmware reported to the next boot.
         operations: pvefleet's messages on the peers, and the node's entries in the cluster log.
@@ -65,6 +68,7 @@ class Outage:
     back_at: float | None = None
     departure: Departure | None = None
     joined: float | None = None
+    early_departure: Event | None = None
     journal: tuple[Event, ...] | None = None
     reset_reasons: tuple[Event, ...] = ()
     pstore: tuple[Event, ...] = ()
@@ -174,6 +178,14 @@ def find_departure(logs: Sequence[Sequence[Event]], nodeid: int, outage: Outage)
             failed = [event for event in log if 0 <= event.when - left.when < 2 and _lists(_FAILED, event, nodeid)]
             departures.append(Departure((left, *failed[:1]), is_orderly=not failed))
     return max(departures, key=lambda departure: departure.when, default=None)
+
+
+def find_early_departure(logs: Sequence[Sequence[Event]], nodeid: int, outage: Outage) -> Event | None:
+    """Return the message with which the peers lost the node for good, if the node kept running for minutes."""
+    since = max(last_joined(logs, nodeid, before=outage.until) or 0.0, outage.started)
+    failures = (event for log in logs for event in log if _lists(_FAILED, event, nodeid))
+    early = (event for event in failures if since < event.when < (outage.last_entry or 0.0) - _FENCE_SECONDS)
+    return min(early, key=lambda event: event.when, default=None)
 
 
 def was_down_too(boots: Sequence[Boot], outage: Outage, *, shift: float) -> bool:

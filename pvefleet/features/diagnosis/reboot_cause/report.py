@@ -8,6 +8,7 @@ from enum import StrEnum
 from pvefleet.core.bmc import Power
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
+from pvefleet.core.guest_outage import GuestOutage
 
 
 class Cause(StrEnum):
@@ -104,6 +105,7 @@ class EndedBoot:
         ended: the last journal entry or, if that is later, when the peers lost the node. None if neither is known.
         back_at: when the next boot began; None while the node is down.
         timeline: the events around the end of the boot, oldest first.
+        guests: what the outage has cost each guest that the node had, as far as the journals and task logs show.
     """
 
     number: int
@@ -113,6 +115,7 @@ class EndedBoot:
     back_at: float | None
     verdict: Verdict
     timeline: tuple[Event, ...]
+    guests: tuple[GuestOutage, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from math import inf
 
 from pvefleet.core.bmc import Power
 from pvefleet.core.errors import ExitCode
@@ -24,6 +25,7 @@ from pvefleet.features.diagnosis.reboot_cause.report import (
 from pvefleet.features.diagnosis.reboot_cause.timeline import build_timeline
 from pvefleet.features.diagnosis.reboot_cause.verdict import Recorders, judge
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.guests.outages import guest_outages
 from pvefleet.model.node import ClusterNode
 from pvefleet.model.nodes.unreachable import unreachable_node_findings
 from pvefleet.model.replicas.unreplicated import protection_fix
@@ -63,7 +65,11 @@ def build_report(
     """Return the report, with a verdict and a timeline for each outage."""
     state, finding = node_state(cluster, node)
     machine, outages = node.machine.or_none, investigation.outages
-    boots = tuple(_ended_boot(outage, investigation.recorders) for outage in outages)
+    next_failures = (inf, *(outage.since for outage in outages))
+    boots = tuple(
+        _ended_boot(cluster, outage, investigation.recorders, until)
+        for outage, until in zip(outages, next_failures, strict=False)
+    )
     guests: tuple[MissingGuest, ...] | None
     guests, guest_note = None, f"{node.name} could not be read, and its guests may still be running"
     if state is not NodeState.UNREACHABLE:
@@ -80,6 +86,7 @@ def build_report(
             unread.append(f"the boot time of {node.name}")
         is_recent = uptime is None or uptime <= _RECENT_SECONDS
         is_unexpected = any(boot.ended and boot.verdict.cause is not Cause.SHUTDOWN for boot in boots[:1])
+        is_unexpected |= any(outage.early_departure for outage in outages[:1])
         code = (
             ExitCode.WARNING if unread or guests is None or (is_recent and (is_unexpected or guests)) else ExitCode.OK
         )
@@ -102,7 +109,7 @@ def build_report(
     )
 
 
-def _ended_boot(outage: Outage, recorders: Recorders) -> EndedBoot:
+def _ended_boot(cluster: Cluster, outage: Outage, recorders: Recorders, next_failure: float) -> EndedBoot:
     verdict, boot = judge(outage, recorders), outage.boot
     return EndedBoot(
         number=outage.number,
@@ -112,6 +119,7 @@ def _ended_boot(outage: Outage, recorders: Recorders) -> EndedBoot:
         back_at=outage.back_at,
         verdict=verdict,
         timeline=build_timeline(outage, verdict),
+        guests=guest_outages(cluster, outage.node, outage.ended, next_failure) if outage.ended else (),
     )
 
 

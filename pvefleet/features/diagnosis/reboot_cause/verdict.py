@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from pvefleet.core.bmc import Power
-from pvefleet.core.formatting import listed
+from pvefleet.core.formatting import listed, span
 from pvefleet.core.task_call import TaskCall
 from pvefleet.features.diagnosis.reboot_cause import crash, fence, shutdown
 from pvefleet.features.diagnosis.reboot_cause.bmc_events import Condition
@@ -44,13 +44,36 @@ def judge(outage: Outage, recorders: Recorders) -> Verdict:
     verdicts = [verdict for rule in _RULES if (verdict := rule(outage))]
     verdict = next((verdict for verdict in verdicts if verdict.confirmed), verdicts[0] if verdicts else None)
     verdict = crash.with_suspended_pools(verdict or _unknown(outage, recorders), outage)
-    verdict = crash.with_critical_bmc_events(verdict, outage)
+    verdict = _with_earlier_events(crash.with_critical_bmc_events(verdict, outage), outage)
     if outage.peers_down and verdict.cause is not Cause.SHUTDOWN:
         shared = f"{listed(outage.peers_down)} went down at about the same time"
         if verdict.cause is Cause.UNKNOWN:
             shared += ", which points to a shared cause, such as the power feed or, with HA, a switch"
         verdict = replace(verdict, details=(*verdict.details, shared))
     return verdict
+
+
+def _with_earlier_events(verdict: Verdict, outage: Outage) -> Verdict:
+    """Add what went wrong before the end of the boot. A shutdown is often the operator's answer to such a fault."""
+    earlier = [(text, event) for text, event in _kernel_faults(outage) if event not in verdict.evidence]
+    if (left := outage.early_departure) and outage.last_entry:
+        text = (
+            f"{outage.node} had dropped out of the cluster {span(outage.last_entry - left.when)} before the boot ended"
+        )
+        earlier.append((text, left))
+    if not earlier:
+        return verdict
+    summary = f"{verdict.summary}, after {earlier[-1][0]}" if outage.early_departure else verdict.summary
+    details = [text for text, _ in earlier if text not in summary]
+    evidence = sorted((*verdict.evidence, *(event for _, event in earlier)), key=lambda event: event.when)
+    return replace(verdict, summary=summary, details=(*details, *verdict.details), evidence=tuple(evidence))
+
+
+def _kernel_faults(outage: Outage) -> Iterator[tuple[str, Event]]:
+    faults = {Fault.OOM_KILL: "ran out of memory", Fault.HUNG_TASK: "had hung tasks", Fault.NIC_HANG: "had a NIC hang"}
+    for fault, text in faults.items():
+        for event, _ in crash.kernel_faults(outage.last_lines(600), fault)[-1:]:
+            yield f"the node {text} shortly before the journal ends", event
 
 
 def _unknown(outage: Outage, recorders: Recorders) -> Verdict:
@@ -88,10 +111,7 @@ def _clues(outage: Outage) -> Iterator[tuple[str, Event]]:
     resets = matching(outage.reset_reasons, "(?i)watchdog.*(reset|expired|power)")
     for event in (*outage.bmc_events(Condition.WATCHDOG), *resets)[:1]:
         yield "a hardware watchdog expired, which follows either an HA fence or a frozen kernel", event
-    faults = {Fault.OOM_KILL: "ran out of memory", Fault.HUNG_TASK: "had hung tasks", Fault.NIC_HANG: "had a NIC hang"}
-    for fault, text in faults.items():
-        for event, _ in crash.kernel_faults(outage.last_lines(600), fault)[-1:]:
-            yield f"the node {text} shortly before the journal ends", event
+    yield from _kernel_faults(outage)
     for event in matching(outage.peers, f"fencing: acknowledged .*'{outage.pve_name}'")[:1]:
         yield "HA declared the node fenced, as it does whatever the cause of a failure", event
 

@@ -9,6 +9,7 @@ from rich.text import Text
 
 from pvefleet.cli.views.console import print_command, print_labeled
 from pvefleet.cli.views.findings import print_findings
+from pvefleet.cli.views.guest_outages import HEADINGS, outage_rows, print_guest_outages
 from pvefleet.cli.views.local_time import local_time
 from pvefleet.cli.views.rows import Cell, Column, print_rows
 from pvefleet.core.formatting import count, span
@@ -48,6 +49,10 @@ def print_reboot_cause(report: RebootCauseReport, console: Console) -> None:
             note = f"text that may contain secrets is redacted; to read the whole journal, run on {report.node}:"
             print_labeled("note: ", "unseen", Text(note), console)
             print_command(f"journalctl -b {selected.boot_id} -e", console, lead="      ")
+    if selected and selected.guests:
+        console.print()
+        console.print(Text(f"Guests at the end of boot {selected.number}", "title"))
+        print_guest_outages(selected.guests, console)
     console.print()
     _print_guests(report, console)
     for lead, style, lines in (("not read: ", "warn", report.unread), ("note: ", "unseen", report.notes)):
@@ -111,6 +116,7 @@ def reboot_cause_page(report: RebootCauseReport) -> str:
             _label(boot.verdict),
             _period(boot),
             [(local_time(when), source, text, is_evidence) for when, source, text, is_evidence in _timeline_rows(boot)],
+            (HEADINGS, outage_rows(boot.guests)),
         )
         for boot in report.boots
     ]

@@ -198,7 +198,10 @@ def _send(stage: Stage, job: Job, source: str, started_at: int) -> None:
             invariants.check_loss(stage, target, dataset, is_replaced=True)
         disk.snapshots = [snapshot for snapshot in disk.snapshots if not snapshot[0].startswith(prefix)]
         world.pools.take_snapshot(disk, f"{prefix}{started_at}__", started_at)
-        world.pools.volumes.setdefault(target, {})[dataset] = replace(disk, snapshots=list(disk.snapshots))
+        created = replicas[dataset].created if dataset in replicas else started_at
+        world.pools.volumes.setdefault(target, {})[dataset] = replace(
+            disk, snapshots=list(disk.snapshots), created=created
+        )
 
 
 def _delete_stale_volumes(stage: Stage, job: Job, *, wanted: Collection[str]) -> None:

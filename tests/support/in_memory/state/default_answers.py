@@ -29,6 +29,9 @@ class DefaultAnswers:
     def _recent_errors(self, node: WorldNode) -> Answer:
         return 0, "unit pveproxy\nunit pvescheduler\n", ""
 
+    def _guard(self, node: WorldNode) -> Answer:
+        return 0, "on\n", ""
+
     def _manual_mounts(self, node: WorldNode) -> Answer:
         return 0, "", ""
 

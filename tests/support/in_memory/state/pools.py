@@ -29,6 +29,8 @@ class Volume:
     is_damaged: bool = False
     origin: str = ""
     """Where the data came from, after a restore or a rename."""
+    created: int = field(default=0, repr=False, compare=False)
+    """When a full transfer created the volume; 0 for any other volume."""
 
     @property
     def names(self) -> list[str]:
@@ -109,6 +111,12 @@ class Pools:
             sizes = (volume.used, free + volume.reservation, volume.used, volume.written, volume.size or "-")
             rows.append((name, kind, *sizes, cipher, "unavailable" if volume.locked else key, volume.reservation))
         return 0, "".join("\t".join(map(str, row)) + "\n" for row in rows), ""
+
+    def ages(self, node: str) -> tuple[int, str, str]:
+        """Return the result of ``zfs list`` for the creation and the size of the guests' volumes."""
+        if node in self.without:
+            return 127, "", "/bin/sh: 1: zfs: not found"
+        return 0, "".join(f"{name}\t{disk.created}\t{disk.used}\n" for name, disk in self._listed(node).items()), ""
 
     def _pools(self, node: str) -> set[str]:
         return {"rpool", *(name.partition("/")[0] for name in self.volumes.get(node, {}))}

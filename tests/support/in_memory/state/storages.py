@@ -153,6 +153,9 @@ class Storages:
     def _zfs_datasets(self, node: WorldNode) -> Answer:
         return self.pools.datasets(node.name)
 
+    def _disk_ages(self, node: WorldNode) -> Answer:
+        return self.pools.ages(node.name)
+
     def _zfs_snapshots(self, node: WorldNode) -> Answer:
         return self.pools.snapshots(node.name)
 
