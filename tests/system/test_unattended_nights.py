@@ -34,6 +34,9 @@ def test_without_the_guard_the_same_night_loses_records_and_the_check_says_so(si
     site.turn_guard_off()
 
     site.power_cut()
+    for guest in site.guests:
+        # The scheduler would do the same five minutes after its last attempt.
+        shell(site.lab, site.home, f"pvesr schedule-now {guest.jobs[0]}")
     site.wait_for_replicas()
 
     assert site.lost_records()

@@ -41,12 +41,12 @@ _ACTIONS: dict[str, str] = {
 
 def kept_data_findings(cluster: Cluster) -> Iterator[Finding]:
     """Yield a note for each set of salvaged disks. The status lists only those that the guard has kept."""
-    complete = with_advice_facts(cluster)
-    for node in complete.responding_nodes:
+    is_check = cluster.was_polled(lambda node: node.disk_ages)
+    for node in with_advice_facts(cluster).responding_nodes:
         with if_polled():
             disks, guard = node.disk_ages.or_else({}), node.guard.or_none
         kept = guard.kept_disks if guard else {}
-        names = (name for name in disks if name in kept or DISK_AGES in cluster.node(node.name).sections)
+        names = (name for name in disks if name in kept or is_check)
         matches = ((name, match) for name in names if (match := _SALVAGED.search(name)))
         for (vmid, time), volumes in grouped(((match[3], int(match[1])), name) for name, match in matches).items():
             machine, since = node.machine.or_none, max(kept.get(volumes[0], 0), time)

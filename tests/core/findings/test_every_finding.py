@@ -22,7 +22,7 @@ AREAS = frozenset(
     """.split()  # noqa: SIM905 - a table
 )
 """The areas whose findings appear in reports."""
-OTHER_CODES = frozenset({"FOV-W-0040", "FOV-I-0041", "FOV-I-0042", "FOV-W-0043"})
+OTHER_CODES = frozenset({"FOV-W-0040", "FOV-I-0041", "FOV-I-0042", "FOV-W-0043", "FOV-W-0044", "FOV-I-0045"})
 """The findings that only reports contain, although the rest of their area belongs to changes."""
 
 

@@ -14,6 +14,7 @@ from pvefleet.facts.pve.ha import HA
 from pvefleet.features.guests.listing import guest_list
 from pvefleet.features.guests.selector import parse
 from pvefleet.features.guests.steps.pending_imports import endangered_guest_findings
+from pvefleet.features.status.check import check_report, checked_sections
 from pvefleet.features.status.reports import status_report
 from pvefleet.features.status.sections import STATUS_SECTIONS
 from tests.core.findings.cases.case import Case, Fault
@@ -114,6 +115,10 @@ def recovery_findings(world: World) -> Sequence[Finding]:
     return status_report(world.facts(*STATUS_SECTIONS, *FIND_RECOVERED_GUESTS.sections)).findings
 
 
+def night_findings(world: World) -> Sequence[Finding]:
+    return check_report(world.facts(*checked_sections()), only=["FOV"]).findings
+
+
 def crash_findings(world: World) -> Sequence[Finding]:
     """Return the findings of a status whose second poll has read the black boxes and the task histories."""
     return status_report(world.facts(*STATUS_SECTIONS, *FIND_CRASHED_GUESTS.sections)).findings
@@ -158,6 +163,13 @@ CASES = (
     Case("FOV-I-0041", recovery_findings, rescue_stage.world_with_ha_guest, rescue_stage.record_recovery_by_ha),
     Case(
         "FOV-I-0042", recovery_findings, rescue_stage.world_with_replicated_ha_guest, rescue_stage.record_recovery_by_ha
+    ),
+    Case("FOV-W-0044", night_findings, rescue_stage.world_with_replicated_ha_guest, rescue_stage.record_recovery_by_ha),
+    Case(
+        "FOV-I-0045",
+        night_findings,
+        rescue_stage.world_with_replicated_ha_guest,
+        lambda world: world.pools.volume("pve02", "salvage-1794999700-vm-103-disk-0"),
     ),
     Case("FOV-W-0043", full_status_findings, rescue_stage.world_with_ha_guest, rescue_stage.suspend_failback),
     Case("HLD-W-0004", crash_findings, owed_stage.make_plain_world, rescue_stage.crash_with_running_guest),
