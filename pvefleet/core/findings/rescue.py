@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.core.advice import manual_step, native_step, pvefleet_step
+from pvefleet.core.advice import native_step, pvefleet_step, remark
 from pvefleet.core.findings.kind import Kind
 from pvefleet.core.task_call import TaskCall
 
@@ -62,8 +62,8 @@ DATA_WAS_OVERWRITTEN = Kind(
     "HA started the guest from its replica. Its node then returned, and replication to that node replaced the old "
     "disks. What the guest wrote between its last replication and the failure is on no disk, unless a backup from "
     "that time has it. The finding stays until it is waived, or until the recovery is 30 days old.",
+    remark("When the guest's users know of the loss, waive this finding in waivers.toml"),
     pvefleet_step("Show how many seconds of writes are missing", TaskCall("node.why {node}")),
-    manual_step("When the guest's users know of the loss, waive this finding in waivers.toml"),
     acceptable=True,
 )
 
@@ -72,8 +72,7 @@ DATA_WAS_KEPT = Kind(
     "salvaged disks have data that the guest lacks",
     "These are the guest's disks from before the failure of their node. They have the writes after the last "
     "replication. They use space until you delete them, and nothing deletes them for you.",
-    native_step("Read them on {node}", "{read}", node="{node}"),
-    native_step("delete them", "{delete}", node="{node}", condition="When their data is no longer needed"),
+    native_step("List them on {node}", "zfs list | grep salvage-", node="{node}"),
 )
 
 

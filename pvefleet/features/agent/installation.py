@@ -92,6 +92,7 @@ WantedBy=timers.target
 """
 
 IF_DUE = if_due_script(PROGRAM, _KEYS)
+GUARD = guard.guard_script(PROGRAM)
 
 INSPECT = f"""\
 command -v pvecm >/dev/null || {{ echo "refused this host is not a Proxmox VE node (pvecm was not found)"; exit; }}
@@ -111,7 +112,7 @@ _FILES = {
     f"{_UNITS}/{UNIT}.timer": _TIMER,
     f"{FOLDER}/if-due": IF_DUE,
     f"{_UNITS}/{TAG}.service": guard.UNIT,
-    guard.SCRIPT: guard.guard_script(PROGRAM),
+    guard.SCRIPT: GUARD,
 }
 _ALL = " ".join((PROGRAM, *_FILES, f"{FOLDER}/version"))
 _WRITE_FILES = "\n".join(f"printf %s {shlex.quote(text)} | cat >{path}.new" for path, text in _FILES.items())

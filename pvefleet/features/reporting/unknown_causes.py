@@ -17,6 +17,7 @@ from pvefleet.core.grouping import grouped
 from pvefleet.core.task_call import TaskCall
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import reported_guests
+from pvefleet.model.nodes.failing_services import reinstall_fix
 
 _REPAIR = manual_step("Repair the fault, or undo the change that caused it")
 _GUESTS = (ObjectKind.VM, ObjectKind.CONTAINER)
@@ -87,6 +88,8 @@ def _with_investigation(finding: Finding) -> Finding:
         return finding
     node = failure.nodes[0]
     steps = [pvefleet_step(f"Show what has changed on {node}", TaskCall("cluster.changes", node)), _REPAIR]
+    if failure.kind is ObjectKind.SERVICE and (reinstall := reinstall_fix(node, failure.reason)):
+        steps = list(reinstall)
     # A VM has no verbose start. The log of its start task has all messages.
     if failure.kind is ObjectKind.CONTAINER and not failure.reason:
         text = f"Start CT {failure.name} with LXC's debug log on {node}"

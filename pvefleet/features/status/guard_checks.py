@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
+from pvefleet.core.advice import Fix, native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.findings.agent import GUARD_HAS_ACTED, GUARD_MISSING
 from pvefleet.core.findings.rescue import DATA_WAS_KEPT, DATA_WAS_OVERWRITTEN
@@ -20,9 +22,11 @@ from pvefleet.features.guests.rescue import ha_guests
 from pvefleet.features.status.check_report import RecentEvent
 from pvefleet.features.status.health_check import HealthCheck
 from pvefleet.model.advice.advice_facts import with_advice_facts
+from pvefleet.model.advice.deletion import Deletion
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.outages import ha_recoveries, overwritten_recoveries, vmid_of
 from pvefleet.model.replicas.jobs import effective_target
+from pvefleet.model.verdict import MET, unmet
 
 _DAY, _ALERT_SECONDS = 86400, 3600
 _SALVAGED = re.compile(r"/salvage-([0-9]+)-(vm|subvol)-([0-9]+)-[\w.-]+$")
@@ -55,16 +59,22 @@ def kept_data_findings(cluster: Cluster) -> Iterator[Finding]:
                 f"{node.name}/{vmid}",
                 f"{node.name} keeps unreplicated data of guest {vmid}{age}",
                 [f"{name}: {size(disks[name].used)}" for name in volumes],
-                node=node.name,
-                read="; ".join(map(_read_command, volumes)),
-                delete="; ".join(f"zfs destroy -r {name}" for name in volumes),
+                fix=_read_and_delete(node.name, volumes, is_running=int(vmid) in cluster.running_vmids),
             )
 
 
-def _read_command(dataset: str) -> str:
-    if "-subvol-" in dataset:
-        return f'ls "$(zfs get -Ho value mountpoint {dataset})"'
-    return f"fdisk -l /dev/zvol/{dataset}"
+def _read_and_delete(node: str, datasets: Sequence[str], *, is_running: bool) -> Fix:
+    if "-subvol-" in datasets[0]:
+        read = native_step(
+            f"Read the files under the mount point on {node}", f"zfs list {' '.join(datasets)}", node=node
+        )
+    else:
+        devices = " ".join(f"/dev/zvol/{name}" for name in datasets)
+        read = native_step(f"To read them, mount a partition read-only on {node}", f"lsblk -f {devices}", node=node)
+    command = "; ".join(f"zfs destroy -r {name}" for name in datasets)
+    proof = MET if is_running else unmet("the guest is not known to run on other disks")
+    delete = Deletion(node, command, "zfs list | grep salvage-", proof).step(f"delete them on {node}")
+    return read, replace(delete, condition="When their data is no longer needed") if is_running else delete
 
 
 def _overwritten_findings(cluster: Cluster) -> Iterator[Finding]:

@@ -32,7 +32,7 @@ from pvefleet.features.status.report import LinksReport, NodeRow, NodesReport, N
 ONLY_IN_CHECK = (
     "Only in cluster.check: SMART, kernel, network, firewall, Ceph, backups, snapshots, guest configs, "
     "stalled tasks, failover, replica coverage, RAID, SAN, storages, topology, host settings, TLS, alerts, "
-    "power loss."
+    "power loss, lost data."
 )
 """Every subject that takes longer to read."""
 _STATE_STYLE = {

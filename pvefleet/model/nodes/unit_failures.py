@@ -22,7 +22,6 @@ from pvefleet.core.task_call import TaskCall
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.host.services import LOOP_JOURNALS, UNIT_JOURNALS, WEB_DAEMONS, JournalEntry
 from pvefleet.model.membership import membership
-from pvefleet.model.nodes.failing_services import reinstall_fix
 from pvefleet.model.services import ServiceState, is_shutting_down, service_state
 
 _UNIT_OF: dict[str, str] = {
@@ -194,8 +193,6 @@ def _with_failure(finding: Finding, node: NodeFacts, unit: str) -> Finding:
     reason, failed_at = _reason(journals[unit]), _failure_times(journals[unit])
     alike = [other for other in journals if other == unit or (reason and _reason(journals[other]) == reason)]
     attempts = sum(len(_failure_times(journals[other])) for other in alike)
-    if reinstall := reinstall_fix(node.name, reason):
-        finding = finding.with_advice((*reinstall, *(step for step in finding.advice if step not in reinstall)))
     starts = next((step.effect for step in finding.advice if step.command), None) is Effect.STARTS_UNIT
     has_no_cause = kind_by_code(finding.code).has_generic_fix(finding) or starts
     failure = Failure(
@@ -207,7 +204,6 @@ def _with_failure(finding: Finding, node: NodeFacts, unit: str) -> Finding:
         reason=reason if has_no_cause else "",
         is_lasting=has_no_cause and (attempts > 1 or any(_NOT_EXECUTED.search(row.message) for row in journals[unit])),
         last_failed_at=max(failed_at, default=0.0),
-        has_cause=bool(reinstall),
     )
     others = " ".join(other for other in alike if other != unit and other in _STARTS_SAFELY)
     start = native_step(f"Also start the other services on {node.name}", f"systemctl start {others}", node=node.name)

@@ -89,6 +89,7 @@ def test_a_disabled_job_does_not_count_as_sufficient_if_ha_was_not_read(*, job_d
 def test_node_why_says_that_the_risk_of_powering_on_was_not_checked() -> None:
     world = OutageWorld()
     world.kill("pve02")
+    world.override("replication-cfg", (124, "", ""))
 
     report = world.why()
 

@@ -27,7 +27,7 @@ from tests.support.report_output import present
 
 SCREEN_LINES = 24
 DAEMONS = ("pvedaemon", "pveproxy", "pvestatd")
-PERL_ERROR = "syntax error at /usr/share/perl5/PVE/Tools.pm line 3, at EOF"
+PERL_ERROR = "undefined subroutine at /usr/share/perl5/PVE/Tools.pm line 3"
 
 
 def fleet(world: World, **settings: Path) -> Fleet:

@@ -36,23 +36,15 @@ WantedBy=multi-user.target
 """Only orders itself before corosync. No other unit requires it, so its failure keeps nothing from starting."""
 
 
-def guard_script(
-    program: str,
-    directory: str = DIRECTORY,
-    pve: str = "/etc/pve",
-    rings: str = "/var/lib/corosync",
-    runtime: str = RUNTIME,
-) -> str:
-    """Return the script. *program* is the path of pvefleet; guard.sh describes the other arguments."""
+def guard_script(program: str) -> str:
+    """Return the script. *program* is the path of pvefleet."""
     return "# Managed by pvefleet.\n" + shell_script(
         __package__,
         "guard.sh",
         LIST_PROCESSES,
         PROGRAM=program,
-        DIRECTORY=directory,
-        PVE=pve,
-        RINGS=rings,
-        RUNTIME=runtime,
+        DIRECTORY=DIRECTORY,
+        RUNTIME=RUNTIME,
         TAG=TAG,
         BOOT_SECONDS=_BOOT_SECONDS,
         WATCH_SECONDS=_WATCH_SECONDS,

@@ -7,9 +7,7 @@
 #                  suspend VMID SID, or log ACTION VMID TEXT
 # PROGRAM          the path of pvefleet
 # DIRECTORY        the guard's files
-# PVE              the mount point of pmxcfs
-# RINGS            the directory in which corosync writes a file with every new membership
-# RUNTIME          a file that is gone after a boot
+# RUNTIME          a file in /run that is as new as the last membership that was noticed
 # TAG              the name of the holds, the start of the snapshots' names, and the start of the units' names
 # BOOT_SECONDS     how long a boot waits for the holds
 # WATCH_SECONDS    how long imports are watched after a membership change
@@ -29,16 +27,16 @@ log() {
 mark() { grep -qx "$2" "held/$1" 2>/dev/null || { echo "$2" >>"held/$1" && sync "held/$1" held; }; }
 has_mark() { grep -qx "$2" "held/$1" 2>/dev/null; }
 guests() { for file in held/*; do [ ! -e "$file" ] || echo "${file#held/}"; done; }
-is_owned() { [ -e "$PVE/local/qemu-server/$1.conf" ] || [ -e "$PVE/local/lxc/$1.conf" ]; }
+is_owned() { [ -e "/etc/pve/local/qemu-server/$1.conf" ] || [ -e "/etc/pve/local/lxc/$1.conf" ]; }
 is_running() { pgrep -f "^[^ ]*(kvm -id|lxc-start .*-n) $1( |\$)" >/dev/null; }
-is_quorate() { grep -qs '"quorate": *1' "$PVE/.members"; }
+is_quorate() { grep -qs '"quorate": *1' /etc/pve/.members; }
 locked() { (flock -w 60 9 && "$@") 9>>lock; }
 
 snapshot_and_hold() { zfs snapshot "$@" && zfs hold "$TAG" "$@"; }
 hold() {
   # Hold all disks of the guests in $@, with two calls for each storage if nothing fails.
   suffix=$TAG-$(date +%s)-$$ pattern=$(echo "$@" | tr ' ' '|') failed=' ' found=' '
-  for root in $(awk '/^[a-z]/ { type = $1 } type == "zfspool:" && $1 == "pool" { print $2 }' "$PVE/storage.cfg" | sort -u); do
+  for root in $(awk '/^[a-z]/ { type = $1 } type == "zfspool:" && $1 == "pool" { print $2 }' /etc/pve/storage.cfg | sort -u); do
     disks=$(zfs list -H -o name -d 1 "$root" 2>/dev/null | grep -E "^$root/(vm|subvol)-($pattern)-[^/]*\$" |
       grep -vE -- '-[0-9]+-(state-|cloudinit$)')
     [ -n "$disks" ] || continue
@@ -63,10 +61,10 @@ hold() {
   done
 }
 hold_after_failure() {
-  [ -e "$PVE/local/" ] || { log failed 0 "/etc/pve was not mounted at the boot, so no disk is held"; return; }
+  [ -e /etc/pve/local/ ] || { log failed 0 "/etc/pve was not mounted at the boot, so no disk is held"; return; }
   set --
-  for vmid in $(sed -n 's/^local: *\([0-9][0-9]*\)-.*/\1/p' "$PVE/replication.cfg" 2>/dev/null | sort -u); do
-    is_owned "$vmid" && ! grep -qs '^template: *1' "$PVE"/local/*/"$vmid.conf" || continue
+  for vmid in $(sed -n 's/^local: *\([0-9][0-9]*\)-.*/\1/p' /etc/pve/replication.cfg 2>/dev/null | sort -u); do
+    is_owned "$vmid" && ! grep -qs '^template: *1' /etc/pve/local/*/"$vmid.conf" || continue
     # The guest may have run since an earlier hold, which then protects nothing.
     touch "held/$vmid" && sed -i '/^protected$/d' "held/$vmid" && set -- "$@" "$vmid"
   done
@@ -93,7 +91,7 @@ release() {
     done
   done
   for sid in $(sed -n 's/^failback //p' "held/$1"); do
-    if grep -qsE "^${sid%:*}: *$1\$" "$PVE/ha/resources.cfg"; then
+    if grep -qsE "^${sid%:*}: *$1\$" /etc/pve/ha/resources.cfg; then
       ha-manager set "$sid" --failback 1 && log failback-on "$1" || return
     fi
   done
@@ -102,7 +100,7 @@ release() {
 }
 
 has_new_membership() {
-  for ring in "$RINGS"/ringid_*; do
+  for ring in /var/lib/corosync/ringid_*; do
     [ -e "$ring" ] && { [ ! -e "$RUNTIME" ] || [ "$ring" -nt "$RUNTIME" ]; } && return
   done
   return 1
@@ -145,7 +143,7 @@ shift
 case $verb in
 boot)
   # After a clean shutdown with the policy "failover", HA recovers the guests too.
-  if rm clean 2>/dev/null && sync . && ! timeout 2 grep -qs '"mode": *"shutdown"' "$PVE/local/lrm_status"; then exit 0; fi
+  if rm clean 2>/dev/null && sync . && ! timeout 2 grep -qs '"mode": *"shutdown"' /etc/pve/local/lrm_status; then exit 0; fi
   [ ! -e off ] || exit 0
   # The boot goes on without slow holds. They still come in time if they are there before the first replication.
   { locked hold_after_failure; [ -z "$(guests)" ] || start_watch; } &
