@@ -48,6 +48,7 @@ class Setting:
     agent: bool
     lvm: bool
     moves_desk: bool
+    guard: bool
 
     @classmethod
     def of_seed(cls, seed):
@@ -55,10 +56,11 @@ class Setting:
         shape, (nodes, qdevice) = pick(random, SHAPES), pick(random, _NODES_AND_QDEVICE)
         if shape == "two-dead" or (shape == "partition" and nodes == 2 and not qdevice):
             nodes, qdevice = 3, False
-        return cls(shape, nodes, qdevice, *(random.random() < share for share in (0.3, 0.4, 0.25, 0.3)))
+        bmc, agent, lvm, moves_desk, guard = (random.random() < share for share in (0.3, 0.4, 0.25, 0.3, 0.75))
+        return cls(shape, nodes, qdevice, bmc, agent, lvm, moves_desk, agent and guard)
 
     def __str__(self):
-        features = (name for name in ("qdevice", "bmc", "agent", "lvm") if getattr(self, name))
+        features = (name for name in ("qdevice", "bmc", "agent", "lvm", "guard") if getattr(self, name))
         return " ".join((self.shape, f"{self.nodes} nodes", *features))
 
 
@@ -78,7 +80,7 @@ class Walk:
 
     def __init__(self, seed, directory):
         self.random, self.setting = Random(f"walk {seed}"), Setting.of_seed(seed)
-        features = {name: getattr(self.setting, name) for name in ("qdevice", "bmc", "agent", "lvm")}
+        features = {name: getattr(self.setting, name) for name in ("qdevice", "bmc", "agent", "lvm", "guard")}
         self.site = Site(directory, self.setting.nodes, **features)
         self.changes, self.unrescued = Changes(self.site, self.random, is_lvm=self.setting.lvm), []
 

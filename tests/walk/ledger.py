@@ -33,12 +33,13 @@ class Ledger:
         unreported: by VMID, a loss that came before the operator could act, and that no screen has reported since.
         started_unasked: the guests that were started although the operator had stopped them.
         is_attended: whether the operator has run a command since the last node failure.
+        is_guarded: whether the nodes have the guard, so that nothing may be lost even without the operator.
     """
 
     def __init__(self, stage, note):
         self.stage, self.world, self.note = stage, stage.world, note
         self.guests, self.archives, self.faults, self.unreported = {}, {}, [], {}
-        self.started_unasked, self.is_attended = [], True
+        self.started_unasked, self.is_attended, self.is_guarded = [], True, False
         self._known, self._lineage, self._accepted_until, self._rollbacks = {}, {}, {}, []
 
     def attached(self, vmid, node):
@@ -108,7 +109,7 @@ class Ledger:
             if lost := known.difference(_writes(self.volumes(vmid).values()), *self.backups(vmid)):
                 self._known[vmid] = known - lost
                 text = f"{len(lost)} writes of guest {vmid} are on no disk, after: {cause}"
-                if self.is_attended:
+                if self.is_attended or self.is_guarded:
                     self._fault("destroyed", text)
                 else:
                     self.unreported[vmid] = text

@@ -23,6 +23,7 @@ from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World
 from tests.walk import storage
 from tests.walk.black_boxes import BlackBoxes
+from tests.walk.guards import Guards
 from tests.walk.judge import Turn, names_manual_action
 from tests.walk.ledger import Guest, Ledger
 from tests.walk.outages import Outages
@@ -31,6 +32,7 @@ from tests.walk.task_history import logging_tasks
 __all__ = ["Guest", "Site"]
 
 _ASKS_TO_POWER_OFF = r"\b(power|switch|turn) (off {node}|({node}|it) off)\b"
+_GUARD_SECONDS = 100.0
 _ASKS_TO_UNPLUG = r"Manual action: Unplug all power cables of (\w+)"
 
 
@@ -51,7 +53,7 @@ class Site(memory_backend.MemoryBackend):
         waits: by command, the longest time in seconds for which it has changed nothing while a node was dead.
     """
 
-    def __init__(self, directory, nodes=3, *, qdevice=False, bmc=False, agent=False, lvm=False):
+    def __init__(self, directory, nodes=3, *, qdevice=False, bmc=False, agent=False, lvm=False, guard=False):
         world = World(nodes)
         world.lists_boot_tasks = True
         world.device = QDeviceModel() if qdevice else None
@@ -66,6 +68,7 @@ class Site(memory_backend.MemoryBackend):
         self._dated_confs, self._dated_jobs = {}, world.cfg
         self.ledger, self.outages = Ledger(self.stage, self.note), Outages(self.stage, self.note)
         self.black_boxes = BlackBoxes(self.stage) if agent else None
+        self.guards, self.ledger.is_guarded = Guards(self.stage, self._run_unattended) if guard else None, guard
         self.guests, self.faults, self.off = self.ledger.guests, self.ledger.faults, self.outages.off
         self.down_guests, self.forgotten = self.ledger.down_guests, self.ledger.forgotten
         self.stage.after("^(qm create|qmrestore|pct restore) ", self._fill_restored)
@@ -90,11 +93,15 @@ class Site(memory_backend.MemoryBackend):
 
         def boot_unless_off(stage, node):
             if node not in self.off:
+                if self.guards and not self.model[node].is_powered:
+                    self.guards.boot(node)
                 boot(stage, node)
 
         def watched_cut(stage, node):
             self._forget_unrecorded_stops(node)
             self._keep_last_samples(node)
+            if self.guards:
+                self.guards.note_failure(node)
             cut(stage, node)
 
         def watched_steal(sid, source, target):
@@ -115,6 +122,24 @@ class Site(memory_backend.MemoryBackend):
                 stack.enter_context(replacement)
             yield self
 
+    def wait(self, seconds):
+        """A guard's pass is a command of its own, so it cannot run during another command or within a round."""
+        while self.guards and seconds > 0 and not self._command:
+            super().wait(min(seconds, _GUARD_SECONDS))
+            self.guards.make_passes()
+            seconds -= _GUARD_SECONDS
+        if seconds > 0 or not self.guards:
+            super().wait(seconds)
+
+    def _run_unattended(self, command):
+        self._command, self._polls = command, 0
+        self._progress = (len(self.stage.commands_run), self.stage.now)
+        code, lines = super().on_terminal(command, lambda _: "")
+        self.log += [f"guard$ {command}", *(f"  {line}" for line in lines)]
+        assert code != 1, "\n".join(lines)
+        self._command = ""
+        self.waits.pop(command, None)
+
     def _min_pause(self):
         """A poll costs real time, so a long wait polls rarely."""
         self._polls += 1
@@ -125,6 +150,8 @@ class Site(memory_backend.MemoryBackend):
         self.outages.age_copies(ROUND_SECONDS)
         if self.black_boxes:
             self.black_boxes.record_if_due()
+        if self.guards:
+            self.guards.release_running_guests()
         now, changes = self.stage.now, len(self.stage.commands_run)
         if changes != self._progress[0]:
             self._progress, self._polls = (changes, now), 0

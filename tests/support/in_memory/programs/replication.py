@@ -191,6 +191,8 @@ def _send(stage: Stage, job: Job, source: str, started_at: int) -> None:
             raise CommandError(f"zfs error: cannot open '{dataset}': dataset does not exist")
         if dataset in replicas and not set(disks[dataset].snapshots) & set(replicas[dataset].snapshots):
             raise CommandError(f"No common base snapshot on volume(s) local-zfs:{dataset.rpartition('/')[2]}")
+    if any(replicas[dataset].is_held for dataset in disks if dataset in replicas):
+        raise CommandError("cannot receive incremental stream: dataset is busy")
     if target in world.pools.full:
         raise CommandError("cannot receive incremental stream: out of space")
     for dataset, disk in disks.items():
@@ -200,7 +202,7 @@ def _send(stage: Stage, job: Job, source: str, started_at: int) -> None:
         world.pools.take_snapshot(disk, f"{prefix}{started_at}__", started_at)
         created = replicas[dataset].created if dataset in replicas else started_at
         world.pools.volumes.setdefault(target, {})[dataset] = replace(
-            disk, snapshots=list(disk.snapshots), created=created
+            disk, snapshots=list(disk.snapshots), created=created, is_held=False
         )
 
 
@@ -214,7 +216,7 @@ def _delete_stale_volumes(stage: Stage, job: Job, *, wanted: Collection[str]) ->
         parent, _, name = dataset.rpartition("/")
         if parent != DATA or name in wanted or not re.match(rf"(vm|base|subvol|basevol)-{job.guest}-", name):
             continue
-        if any(snapshot.startswith(f"__replicate_{job.id}_") for snapshot in volume.names):
+        if any(snapshot.startswith(f"__replicate_{job.id}_") for snapshot in volume.names) and not volume.is_held:
             invariants.check_loss(stage, job.target, dataset)
             del volumes[dataset]
 

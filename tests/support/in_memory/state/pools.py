@@ -29,6 +29,8 @@ class Volume:
     is_damaged: bool = False
     origin: str = ""
     """Where the data came from, after a restore or a rename."""
+    is_held: bool = field(default=False, repr=False)
+    """Whether a snapshot has a hold, so that no transfer can replace or destroy the volume."""
     created: int = field(default=0, repr=False, compare=False)
     """When a full transfer created the volume; 0 for any other volume."""
 
@@ -87,6 +89,16 @@ class Pools:
         """Roll a volume back to a snapshot, and destroy the later snapshots."""
         volume.snapshots, volume.written = volume.snapshots[: volume.names.index(name) + 1], 0
         volume.writes, volume.is_damaged = self._contents.get(volume.snapshots[-1][1], (frozenset(), False))
+
+    def writes_in(self, volume: Volume, name: str) -> frozenset[int]:
+        """Return the writes that a snapshot holds."""
+        return self._contents[volume.snapshots[volume.names.index(name)][1]][0]
+
+    def delete_snapshots(self, volume: Volume, prefix: str) -> None:
+        """Delete snapshots. The writes since the newest remaining one count as written again."""
+        volume.snapshots = [snapshot for snapshot in volume.snapshots if not snapshot[0].startswith(prefix)]
+        if not volume.snapshots or volume.writes - self.writes_in(volume, volume.names[-1]):
+            volume.written = max(volume.written, 2**20)
 
     def replicated_writes(self, volume: Volume) -> frozenset[int]:
         """Return the writes that the volume's replication snapshots hold."""
