@@ -96,7 +96,9 @@ def test_a_guest_that_stays_on_its_node_keeps_no_snapshot(tmp_path):
         assert not [name for disk in site.ledger.volumes(100).values() for name in disk.names if "guard" in name]
 
 
-@pytest.mark.parametrize("source", ["zfs-datasets", "zfs-snapshots", "vmlist", "replication-cfg", "guest-configs"])
+@pytest.mark.parametrize(
+    "source", ["zfs-datasets", "zfs-snapshots", "vmlist", "replication-cfg", "guest-configs", "ha-files"]
+)
 @pytest.mark.parametrize("node", [HOME, PARTNER])
 def test_the_guard_releases_no_unsaved_data_while_a_source_times_out(tmp_path, source, node):
     with Site(tmp_path, agent=True, guard=True).running() as site:

@@ -20,7 +20,7 @@ from pvefleet.model.guests import owed
 from pvefleet.model.replicas.volumes import local_disks, replication_time_of
 
 READS = (HA_RECOVERIES, REPLICATION, GUEST_CONFIGS, OWED_STARTS, TASK_HISTORY, BOOT_RECORDS, DISK_AGES, GUARD)
-_DISK = re.compile(r"/(?P<salvaged>salvage-[0-9]+-)?(?:vm|subvol)-(?P<vmid>[0-9]+)-[^/]*$")
+_DISK = re.compile(r"/(?P<salvaged>salvage-[0-9]+-)?(?:vm|subvol)-(?P<vmid>[0-9]+)-(?!state-|cloudinit$)[^/]*$")
 _TOLERANCE = 60.0
 """The time of a failure is only known roughly."""
 
@@ -92,11 +92,16 @@ def guest_outage(
     )
 
 
+def _is_disk(dataset: str, vmid: int, salvaged: bool) -> bool:
+    match = _DISK.search(dataset) if f"-{vmid}-" in dataset else None
+    return match is not None and (int(match["vmid"]), bool(match["salvaged"])) == (vmid, salvaged)
+
+
 def _disks(cluster: Cluster, vmid: int, node: str, *, salvaged: bool) -> Iterator[tuple[str, Sequence[int]]]:
     """Yield the guest's replicated disks on *node*, with the times of their replication snapshots."""
     owner = cluster.replication.owners.get(node)
     for name, snapshots in (owner.replication_snapshots or {}).items() if owner else ():
-        if (match := _DISK.search(name)) and (int(match["vmid"]), bool(match["salvaged"])) == (vmid, salvaged):
+        if _is_disk(name, vmid, salvaged):
             yield name, [replication_time_of(snapshot) or 0 for snapshot in snapshots]
 
 
@@ -112,8 +117,10 @@ def _fate(cluster: Cluster, vmid: int, node: str, moved_at: float) -> tuple[Data
         return DataFate.NONE_LOST, ()
 
     def old(*, salvaged: bool) -> dict[str, int]:
-        disks = _disks(cluster, vmid, node, salvaged=salvaged)
-        return {name: max(times) for name, times in disks if name in ages and ages[name].created < moved_at}
+        """Return the disks that existed at the failure, each with the time of its last replication, or 0."""
+        times = dict(_disks(cluster, vmid, node, salvaged=salvaged))
+        names = (name for name, age in ages.items() if age.created < moved_at and _is_disk(name, vmid, salvaged))
+        return {name: max(times.get(name, (0,))) for name in names}
 
     in_place, renamed = old(salvaged=False), old(salvaged=True)
     if any(time > moved_at for time in (*in_place.values(), *renamed.values())):
@@ -122,7 +129,7 @@ def _fate(cluster: Cluster, vmid: int, node: str, moved_at: float) -> tuple[Data
         return DataFate.ON_NODE, tuple(in_place)
     # The disks that were salvaged after an earlier failure have no snapshot from after that failure.
     earlier = [found.at for found in _moves(cluster, vmid) if found.at < moved_at and _is(cluster, found.source, node)]
-    if kept := tuple(name for name, time in renamed.items() if time > max(earlier, default=0)):
+    if kept := tuple(name for name, time in renamed.items() if time >= max(earlier, default=0)):
         return DataFate.KEPT, kept
     return DataFate.REMOVED if cluster.replication.jobs_of(vmid) else DataFate.UNKNOWN, ()
 

@@ -248,3 +248,15 @@ def test_every_channel_presents_a_loss_as_critical(site: HaRecovery, warned: Age
     assert '"attention"' in bodies[WebhookFormat.TEAMS]
     assert (document["state"], document["finding"]["severity"]) == ("lost", "critical")
     assert document.keys() == event_document(AlertEvent(EventState.FIRING, "lab", "pve01", 0.0, event.finding)).keys()
+
+
+def test_each_action_of_the_guard_is_sent_once_and_is_never_resolved(site: HaRecovery) -> None:
+    agent, now = agent_of(site), int(site.stage.now)
+    site.model[HOME].outputs["guard"] = (0, f"on\n{now} held 100\n", "")
+    agent.watch()
+    site.model[HOME].outputs["guard"] = (0, f"on\n{now} held 100\n{now + 100} kept 100 rpool/data/salvage-1-x\n", "")
+    agent.watch()
+    agent.watch(1800.0)
+
+    assert agent.states("AGT-I-0009") == ["firing", "firing"]
+    assert "kept the unreplicated data of guest 100" in agent.events[-1].finding.message
