@@ -10,10 +10,10 @@ from rich.text import Text
 from pvefleet.cli.views.console import print_labeled
 from pvefleet.cli.views.local_time import local_time
 from pvefleet.cli.views.rows import Cell
-from pvefleet.core.formatting import listed, span
+from pvefleet.core.formatting import duration, listed
 from pvefleet.core.guest_outage import DataFate, GuestOutage
 
-HEADINGS = ("GUEST", "WENT DOWN", "RECOVERY", "DOWNTIME", "WRITES IT LACKS", "THOSE WRITES")
+HEADINGS = ("GUEST", "WENT DOWN", "RECOVERY", "DOWNTIME", "MISSING WRITES", "THEIR FATE")
 _FATES = {
     DataFate.NONE_LOST: ("-", ""),
     DataFate.KEPT: ("kept", "good"),
@@ -36,7 +36,7 @@ def print_guest_outages(guests: Sequence[GuestOutage], console: Console) -> None
     """Print a short paragraph for each guest. The names of the datasets would not fit into a table."""
     for guest in guests:
         text = Text(f"down at {local_time(guest.down_at, '%H:%M:%S')}, {_recovery(guest)}; downtime {_downtime(guest)}")
-        text.append(f"; lost writes: {_loss(guest)}")
+        text.append(f"; missing writes: {_loss(guest)}")
         if guest.fate is not DataFate.NONE_LOST:
             text.append(", ").append(*_fate(guest))
         print_labeled(f"  {_name(guest)}: ", "title", text, console)
@@ -51,7 +51,7 @@ def _recovery(guest: GuestOutage) -> str:
 
 
 def _downtime(guest: GuestOutage) -> str:
-    return "unknown (no start is logged)" if guest.up_at is None else span(max(0.0, guest.up_at - guest.down_at))
+    return "unknown (no start is logged)" if guest.up_at is None else duration(max(0.0, guest.up_at - guest.down_at))
 
 
 def _loss(guest: GuestOutage) -> str:

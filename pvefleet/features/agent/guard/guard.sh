@@ -60,6 +60,7 @@ hold() {
     case $found in *" $vmid "*) mark "$vmid" protected && log held "$vmid" ;; esac
   done
 }
+hold_again() { has_mark "$1" protected || hold "$1"; }
 hold_after_failure() {
   [ -e /etc/pve/local/ ] || { log failed 0 "/etc/pve was not mounted at the boot, so no disk is held"; return; }
   set --
@@ -118,7 +119,7 @@ watch() {
       if is_owned "$vmid" && is_running "$vmid"; then
         locked release "$vmid" released "the guest is running on this node" && continue
       elif is_owned "$vmid" && ! has_mark "$vmid" protected && [ "$now" -ge "$next" ]; then
-        locked hold "$vmid" # Its pool may have been imported late.
+        locked hold_again "$vmid" # Its pool may have been imported late.
       fi
       has_mark "$vmid" blocked && [ "$now" -lt "$next" ] || is_due=yes
     done
