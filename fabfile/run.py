@@ -17,7 +17,7 @@ def list_(c):
 
       pvefleet run.list --json
     """
-    from pvefleet.cli.runs import list_runs
+    from pvefleet.cli.run_lookup import list_runs
 
     return list_runs(c.fleet)
 
@@ -32,7 +32,7 @@ def show(c, run=""):
       pvefleet run.show
       pvefleet run.show 20261125-0213
     """
-    from pvefleet.cli.runs import show_run
+    from pvefleet.cli.run_lookup import show_run
 
     return show_run(c.fleet, run)
 

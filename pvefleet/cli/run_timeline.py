@@ -5,7 +5,7 @@ from __future__ import annotations
 from pvefleet.cli.change import run_context_for
 from pvefleet.cli.fleet import Fleet
 from pvefleet.cli.registry import call_feature
-from pvefleet.cli.runs import run_details, select_run
+from pvefleet.cli.run_lookup import run_details, select_run
 from pvefleet.cli.stored_run import stored_procedure
 from pvefleet.engine.journal_copies import read_runs
 from pvefleet.engine.reports.runs import RunNoteReport

@@ -15,7 +15,8 @@ import pytest
 
 from pvefleet.cli.change import ChangeOptions
 from pvefleet.cli.fleet import Fleet
-from pvefleet.cli.runs import clean_run, list_runs, pause_run, resume_run, show_run, undo_run
+from pvefleet.cli.run_lookup import list_runs, show_run
+from pvefleet.cli.runs import clean_run, pause_run, resume_run, undo_run
 from pvefleet.cli.unattended_change import close_stale_run
 from pvefleet.core.advice import run_next
 from pvefleet.core.errors import Refused, Unreachable, UnreachableReason, UsageError

@@ -13,7 +13,8 @@ import pytest
 from pvefleet.cli.change import ChangeOptions, run_change
 from pvefleet.cli.fleet import Fleet
 from pvefleet.cli.on_node import single_node_fleet
-from pvefleet.cli.runs import list_runs, resume_run
+from pvefleet.cli.run_lookup import list_runs
+from pvefleet.cli.runs import resume_run
 from pvefleet.core.errors import NodeError, Refused, UnreachableReason
 from pvefleet.core.evidence import WORKSTATION, OperatorStatement, ProbeResult, ProbeSign, Proof
 from pvefleet.core.evidence_level import Level

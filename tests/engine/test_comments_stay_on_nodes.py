@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from lab.pve.ha import section
-from pvefleet.cli.runs import run_details
+from pvefleet.cli.run_lookup import run_details
 from pvefleet.core.errors import Refused
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.reports.runs import RunState

@@ -14,9 +14,9 @@ from tests.support.waiting import wait_for_script, wait_until
 from tests.system.conftest import Operator
 
 NIGHTS = (
-    ("power_cut", "death_during_replication", "failback"),
+    ("power_cut", "death_during_replication"),
     ("crash_after_the_holds", "crash_during_the_salvage", "two_jobs"),
-    ("pool_without_space", "failback_without_space"),
+    ("failback", "pool_without_space", "failback_without_space"),
 )
 """The methods of :class:`Nights`. Each starts from the morning after the one before it in its group."""
 NIGHTS_WITH_REAL_TIMERS = ("quick_return", "lost_corosync")

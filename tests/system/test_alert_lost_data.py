@@ -6,6 +6,7 @@ import pytest
 
 from lab.client import Lab
 from lab.scenes import shell
+from pvefleet.facts.agent.guard import DIRECTORY
 from tests.support.alert_receiver import Receiver
 from tests.support.scenarios.lab_alerts import ALERT_TIMEOUT_SECONDS, check_now, messages, receiver
 from tests.support.scenarios.lab_ha import lab_cluster
@@ -27,6 +28,7 @@ def test_alert_about_unreplicated_data_ends_as_lost_when_replication_overwrites_
     def states() -> list[str]:
         return [state for state, code, _ in messages(receiver) if code == "REP-W-0027"]
 
+    shell(lab, "pve02", f"touch {DIRECTORY}/off")
     shell(lab, "pve02", " && ".join(GUEST.commands(has_rules=True)), seconds=120)
     shell(lab, "pve02", f"echo UNREPLICATED >>{DISK}")
     lab.kill("pve02")

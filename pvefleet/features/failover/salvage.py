@@ -42,6 +42,7 @@ from pvefleet.features.guests.steps.pending_imports import blocking_import_findi
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.copies.redundancy import last_copy_lines
 from pvefleet.model.guests.owed import left_volumes, recorded_entry, recorded_starts
+from pvefleet.model.replicas.held import is_held_by_guard
 from pvefleet.model.replicas.jobs import effective_target
 from pvefleet.model.replicas.target_only import describe_writes, pool_of
 from pvefleet.model.replicas.unsalvaged import job_to
@@ -188,7 +189,8 @@ class Salvage(Procedure[Premise]):
 
     def findings(self, cluster: Cluster) -> Iterator[Finding]:
         volumes = volumes_to_salvage(cluster, self.node, self.guests)
-        yield from blocking_import_findings(cluster, ((self.node, volume.vmid) for volume in volumes))
+        exposed = (volume.vmid for volume in volumes if not is_held_by_guard(cluster, volume.vmid, self.node))
+        yield from blocking_import_findings(cluster, ((self.node, vmid) for vmid in exposed))
 
     def premise(self, cluster: Cluster) -> Premise:
         _require_sources(cluster, self.node, self.guests)

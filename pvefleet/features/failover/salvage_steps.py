@@ -18,6 +18,7 @@ from pvefleet.features.guests.steps import gates
 from pvefleet.features.guests.steps.gates import known_pool
 from pvefleet.features.guests.steps.pending_imports import no_import_pending, with_import_gate
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.replicas.held import is_held_by_guard
 from pvefleet.model.verdict import MET, Verdict, unmet
 
 _SECONDS = 30.0
@@ -52,7 +53,7 @@ def rename_step(
             partial(gates.is_quorate_and_owners_agree, node=node),
             partial(gates.no_longer_owns, node=node, vmids=(vmid,)),
             partial(gates.does_not_run, node=node, vmid=vmid),
-            partial(no_import_pending, places=((node, vmid),)),
+            partial(no_import_can_interfere, node=node, vmid=vmid),
         ),
         act=(_rename(node, vmid, volumes, back=False),),
         targets=(Target(vmid),),
@@ -61,6 +62,15 @@ def rename_step(
         on_resume=OnResume.TRUST_JOURNAL if is_renumbering else OnResume.REQUIRE,
         revert=None if is_renumbering else Revert.on_undo(with_import_gate(back, (node, vmid))),
     )
+
+
+def no_import_can_interfere(cluster: Cluster, *, node: str, vmid: int) -> Verdict:
+    """Check that no import into the guest's volumes is pending, unless the guard holds them all.
+
+    Such an import fails without harm, also if its volume is renamed. While HA retries a failback, there always is one.
+    """
+    verdict = no_import_pending(cluster, places=((node, vmid),))
+    return MET if not verdict.met and is_held_by_guard(cluster, vmid, node) else verdict
 
 
 def _rename(node: str, vmid: int, volumes: Sequence[SalvagedVolume], *, back: bool) -> Command:

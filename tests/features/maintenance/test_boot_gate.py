@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cli.change import ChangeOptions
-from pvefleet.cli.runs import resume_run, show_run
+from pvefleet.cli.run_lookup import show_run
+from pvefleet.cli.runs import resume_run
 from pvefleet.core.errors import UsageError
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept

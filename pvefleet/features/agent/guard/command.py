@@ -23,6 +23,7 @@ from pvefleet.features.guests.steps.import_commands import end_imports_command
 from pvefleet.features.guests.steps.pending_imports import imports_into
 from pvefleet.features.ha.keep_in_place import guests_to_keep
 from pvefleet.model.cluster import Cluster
+from pvefleet.model.replicas.held import is_guard_snapshot
 from pvefleet.model.replicas.target_only import pool_of
 from pvefleet.model.replicas.unsalvaged import job_to
 from pvefleet.model.replicas.volumes import replication_time_of
@@ -57,13 +58,9 @@ class _Guard:
         for vmid in guests_with_stale_imports(self.cluster, self.node):
             before, after = (imports_into(poll, self.node, (vmid,)) or () for poll in (earlier, self.cluster))
             if set(before) & set(after):
-                yield self._end_imports(vmid, "its sender has failed")
-
-    def _end_imports(self, vmid: int, reason: str) -> str:
-        command = end_imports_command(self.node, (vmid,), ())
-        if self._run(self.node, *command.argv).text.strip():
-            self._script("log", GuardAction.IMPORT_ENDED, vmid, reason)
-        return f"ended the import of guest {vmid}"
+                if self._run(self.node, *end_imports_command(self.node, (vmid,), ()).argv).text.strip():
+                    self._script("log", GuardAction.IMPORT_ENDED, vmid, "its sender has failed")
+                yield f"ended the import of guest {vmid}"
 
     def decide(self) -> Iterator[str]:
         if self.cluster.leases and self._finish_own_run():
@@ -105,7 +102,7 @@ class _Guard:
         for name in (volume.dataset for volume in decision.volumes):
             known = {snapshot.guid for snapshot in owner.snapshots.get(name, ())} if owner else set()
             snapshots = pool.snapshots.get(name, ()) if pool else ()
-            others = [snapshot for snapshot in snapshots if not snapshot.name.startswith((TAG, "recv-"))]
+            others = [snapshot for snapshot in snapshots if not is_guard_snapshot(snapshot)]
             if not others or others[-1].guid not in known or replication_time_of(others[-1].name) is None:
                 return False
             if (
@@ -141,12 +138,11 @@ class _Guard:
 
     def _keep(self, chosen: Sequence[Decision]) -> str:
         vmids = [decision.vmid for decision in chosen]
-        if leases := self.cluster.leases:
-            return f"waiting for run {next(iter(leases.values())).run}"
-        # An import into a held volume cannot succeed, but it would keep the salvage from starting.
-        for vmid in (vmid for vmid in vmids if imports_into(self.cluster, self.node, (vmid,))):
-            self._end_imports(vmid, "it would have overwritten unreplicated data")
-        run_change(self.fleet, Salvage(self.node, ",".join(map(str, vmids))), _OPTIONS)
+        try:
+            run_change(self.fleet, Salvage(self.node, ",".join(map(str, vmids))), _OPTIONS)
+        except Refused as refusal:
+            reason = f"guest.salvage was refused: {' '.join(refusal.message.split())}"
+            return "; ".join(self._block(Decision(vmid, Choice.BLOCK, reason)) for vmid in vmids)
         self.cluster = self._poll()
         for decision in decisions(self.cluster, self.node):
             if decision.choice is Choice.RELEASE:

@@ -8,13 +8,14 @@ from enum import Enum, auto
 
 from pvefleet.core.formatting import size
 from pvefleet.core.grouping import grouped
-from pvefleet.facts.agent.guard import GUARD, TAG, Hold
+from pvefleet.facts.agent.guard import GUARD, Hold
 from pvefleet.features.failover.salvage_volumes import SalvagedVolume, blocked_guests, volumes_to_salvage
 from pvefleet.features.guests import rescue
 from pvefleet.features.guests.steps import pending_imports
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.ownership import unanimous_owners
 from pvefleet.model.membership import unresponsive_members
+from pvefleet.model.replicas.held import is_guard_snapshot
 from pvefleet.model.replicas.jobs import effective_target
 from pvefleet.model.replicas.target_only import Pool, pool_of, replicated_datasets
 
@@ -78,8 +79,9 @@ def decisions(cluster: Cluster, node: str) -> Iterator[Decision]:
         if not unresponsive_members(cluster) and not _may_be_recovered(cluster, vmid, node):
             reason = "the guest has stayed on this node" if vmid in owners else "the guest no longer exists"
             yield Decision(vmid, Choice.RELEASE, reason)
-    if moved:
-        yield from _for_moved_guests(cluster, pool, moved)
+    view = cluster.replication
+    if view.storages.is_read and (known := {vmid: hold for vmid, hold in moved.items() if vmid in view.configs}):
+        yield from _for_moved_guests(cluster, pool, known)
 
 
 def _may_be_recovered(cluster: Cluster, vmid: int, node: str) -> bool:
@@ -102,7 +104,11 @@ def _for_moved_guests(cluster: Cluster, pool: Pool, holds: dict[int, Hold]) -> I
     blocked, outstanding = dict(blocked_guests(cluster, pool.node, selector)), _outstanding_bytes(cluster, pool)
     for vmid, hold in sorted(holds.items()):
         owner = pool_of(cluster, cluster.reported_owner(vmid))
-        if vmid in blocked:
+        # After the salvage, a disk with the old name is a new transfer, which may be incomplete.
+        is_done = not _has_held_data(pool, owner, vmid) and not pool.unavailable(_datasets(cluster, vmid))
+        if is_done and (hold.is_protected or not (vmid in volumes or vmid in blocked)):
+            yield Decision(vmid, Choice.RELEASE, "no disk is left that replication would overwrite")
+        elif vmid in blocked:
             yield Decision(vmid, Choice.BLOCK, blocked[vmid])
         elif vmid in volumes and owner:
             after = _with_transfer(outstanding, volumes[vmid], owner, pool)
@@ -112,18 +118,20 @@ def _for_moved_guests(cluster: Cluster, pool: Pool, holds: dict[int, Hold]) -> I
             else:
                 outstanding = after
                 yield Decision(vmid, Choice.KEEP, volumes=tuple(volumes[vmid]))
-        elif not _has_held_data(pool, owner, vmid):
-            yield Decision(vmid, Choice.RELEASE, "no disk is left that replication would overwrite")
         elif owner:
             yield Decision(vmid, Choice.BLOCK, f"the disks cannot be compared with those on {owner.node}")
+
+
+def _datasets(cluster: Cluster, vmid: int) -> list[str]:
+    view = cluster.replication
+    return list(replicated_datasets(vmid, view.configs[vmid], view.storages.value).values())
 
 
 def _has_held_data(pool: Pool, owner: Pool | None, vmid: int) -> bool:
     """Check for a disk under its own name, with a snapshot of the guard that the guest's present node lacks."""
     for name in pool.guest_disks.get(vmid, ()):
         known = {snapshot.guid for snapshot in owner.snapshots.get(name, ())} if owner else set()
-        held = (snapshot for snapshot in pool.snapshots.get(name, ()) if snapshot.name.startswith((TAG, "recv-")))
-        if any(snapshot.guid not in known for snapshot in held):
+        if any(snapshot.guid not in known for snapshot in filter(is_guard_snapshot, pool.snapshots.get(name, ()))):
             return True
     return False
 
@@ -133,7 +141,7 @@ def _outstanding_bytes(cluster: Cluster, pool: Pool) -> dict[str, int]:
     view, needed = cluster.replication, dict[str, int]()
     for job in (job for job in view.jobs if effective_target(view, job) == pool.node and job.guest in view.configs):
         owner = pool_of(cluster, view.node_of(job.guest))
-        for name in replicated_datasets(job.guest, view.configs[job.guest], view.storages.value).values():
+        for name in _datasets(cluster, job.guest):
             if owner and name in owner.datasets and not pool.snapshots.get(name):
                 received = pool.datasets[name].used if name in pool.datasets else 0
                 needed[_zpool(name)] = needed.get(_zpool(name), 0) + max(0, owner.datasets[name].used - received)

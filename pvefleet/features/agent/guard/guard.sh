@@ -66,6 +66,7 @@ hold_after_failure() {
   set --
   for vmid in $(sed -n 's/^local: *\([0-9][0-9]*\)-.*/\1/p' /etc/pve/replication.cfg 2>/dev/null | sort -u); do
     is_owned "$vmid" && ! grep -qs '^template: *1' /etc/pve/local/*/"$vmid.conf" || continue
+    [ -z "$only_ha" ] || grep -qsE "^(vm|ct): *$vmid\$" /etc/pve/ha/resources.cfg || continue
     # The guest may have run since an earlier hold, which then protects nothing.
     touch "held/$vmid" && sed -i '/^protected$/d' "held/$vmid" && set -- "$@" "$vmid"
   done
@@ -144,7 +145,11 @@ shift
 case $verb in
 boot)
   # After a clean shutdown with the policy "failover", HA recovers the guests too.
-  if rm clean 2>/dev/null && sync . && ! timeout 2 grep -qs '"mode": *"shutdown"' /etc/pve/local/lrm_status; then exit 0; fi
+  only_ha=''
+  if rm clean 2>/dev/null && sync .; then
+    timeout 2 grep -qs '"mode": *"shutdown"' /etc/pve/local/lrm_status || exit 0
+    only_ha=yes
+  fi
   [ ! -e off ] || exit 0
   # The boot goes on without slow holds. They still come in time if they are there before the first replication.
   { locked hold_after_failure; [ -z "$(guests)" ] || start_watch; } &

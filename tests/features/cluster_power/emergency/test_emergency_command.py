@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cli import runs
 from pvefleet.cli.change import ChangeOptions, run_context_for
 from pvefleet.cli.fleet import Fleet
+from pvefleet.cli.run_lookup import run_details
 from pvefleet.core.errors import ExitCode, Refused, Unreachable, UnreachableReason, UsageError
 from pvefleet.core.node import CommandResult
 from pvefleet.engine import journal_copies
@@ -190,7 +190,7 @@ def test_emergency_report_and_journal_list_forced_guests_and_skipped_nodes(clust
     cluster.ended.set()
     context = run_context_for(cluster.fleet)
     (stored,) = journal_copies.read_runs(context).runs
-    assert set(report.notes) <= set(runs.run_details(context, stored).notes)
+    assert set(report.notes) <= set(run_details(context, stored).notes)
 
 
 def test_time_at_the_confirmation_prompt_does_not_count_against_the_emergency_deadline(
