@@ -104,7 +104,7 @@ if [ -e {FOLDER} ] || [ -e {PROGRAM} ] || [ -e {_UNITS}/{UNIT}.timer ] || [ -e {
 then echo traces; fi
 [ ! -s {CHANNELS_FILE} ] || echo "alerts $(cat {CHANNELS_FILE})"
 [ ! -e {DIRECTORY}/off ] || echo guard off
-[ ! -d {DIRECTORY}/held ] || echo "holds $(ls {DIRECTORY}/held | xargs)"
+[ ! -d {DIRECTORY}/held ] || echo "holds $(find {DIRECTORY}/held -type f -printf '%f ')"
 """
 
 _FILES = {

@@ -10,6 +10,7 @@ from tests.support.drain_stage import make_drain_world
 from tests.support.fleets import WorldEnvironment
 from tests.support.in_memory.node import NOW
 from tests.support.pasting import paste, run_pasted_command
+from tests.walk.site import Guest, Site
 
 pytestmark = pytest.mark.slow
 
@@ -190,3 +191,17 @@ def test_the_status_advises_no_start_on_a_node_that_is_shutting_down():
 
     assert finding.message == "pve02 is stopping its services, as during a shutdown"
     assert "systemctl" not in finding.fix
+
+
+def test_a_job_that_cannot_send_an_encrypted_disk_leads_to_the_upgrade(tmp_path):
+    with Site(tmp_path).running() as site:
+        site.add(Guest(100, "zfs"), "pve01", ("pve02",))
+        site.model.pools.encrypted.add("pve01")
+        site.model["pve01"].overrides["storage-version"] = (0, "8.3.6", "")
+        site.model.obstacles["replication", 100] = "command 'zfs send' failed: exit code 1"
+        site.replicate(100)
+
+        site.type("pvefleet cluster.status")
+
+        assert "cause: ZFS volume rpool/data/vm-100-disk-0 is encrypted" in " ".join(site.screen_text.split())
+        assert "apt full-upgrade" in site.last

@@ -9,7 +9,7 @@ from pvefleet.facts.guests.pending_imports import LIST_PROCESSES
 
 SCRIPT = f"{FOLDER}/guard"
 RUNTIME = f"/run/{TAG}.membership"
-_BOOT_SECONDS = 4
+_BOOT_SECONDS = 3
 _WATCH_SECONDS = 180
 """A sender that has lost only corosync can begin further transfers until its watchdog resets it."""
 
@@ -24,8 +24,8 @@ Type=oneshot
 RemainAfterExit=yes
 ExecStart=-/bin/sh {SCRIPT} boot
 ExecStop=-/bin/sh {SCRIPT} stop
-TimeoutStartSec={_BOOT_SECONDS}.5
-TimeoutStopSec=2
+TimeoutStartSec={_BOOT_SECONDS + 1}
+TimeoutStopSec=1
 # Do not wait for a zfs command that hangs in the kernel.
 KillMode=process
 SendSIGKILL=no

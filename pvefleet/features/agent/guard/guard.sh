@@ -112,7 +112,7 @@ watch() {
   until=0 has_failed='' next=0
   while now=$(date +%s); do
     if has_new_membership; then
-      touch "$RUNTIME" && until=$((now + WATCH_SECONDS)) next=0
+      touch "$RUNTIME" && until=$((now + ${WATCH_SECONDS:?})) next=0
     fi
     is_due=''
     for vmid in $(guests); do
@@ -157,7 +157,8 @@ boot)
   ;;
 stop) touch clean && sync . ;;
 tick)
-  [ ! -e clean ] || rm clean # The unit has not run at this boot.
+  # The unit runs before corosync. If the mark is still there, the unit has not run at this boot.
+  [ ! -e clean ] || ! is_quorate || rm clean
   [ ! -e off ] && { has_new_membership || [ -n "$(guests)" ]; } && start_watch || :
   ;;
 watch) watch ;;
