@@ -222,7 +222,7 @@ START_UNLOCKED_GUEST = AdviceNeed((GUESTS, HELD_GUESTS), _has_a_lock_without_tas
 CONFIRM_OWED_GUEST = AdviceNeed((GUEST_CONFIGS, TASK_HISTORY), _may_owe_a_guest)
 FIND_OLD_VOLUMES = AdviceNeed((LOCAL_VOLUMES, ZFS, REPLICATION), _may_have_old_volumes)
 FIND_RECOVERED_GUESTS = AdviceNeed((HA_RECOVERIES, GUEST_CONFIGS, TASK_HISTORY, DISK_AGES), _has_an_ha_node_crashed)
-LIST_KEPT_DISKS = AdviceNeed((DISK_AGES,), _has_kept_disks)
+LIST_KEPT_DISKS = AdviceNeed((DISK_AGES, GUEST_CONFIGS), _has_kept_disks)
 FIND_CRASHED_GUESTS = AdviceNeed(
     (BOOT_RECORDS, RUNNING_BEFORE_BOOT, GUEST_CONFIGS, TASK_HISTORY), _may_have_lost_a_guest_in_a_crash
 )

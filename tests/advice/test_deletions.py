@@ -20,6 +20,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests.configs import GUEST_CONFIGS
 from pvefleet.facts.guests.replication import REPLICATION
 from pvefleet.facts.observation import Unread
+from pvefleet.facts.storage.disk_ages import DISK_AGES
 from pvefleet.facts.storage.local_volumes import LOCAL_VOLUMES
 from pvefleet.facts.storage.volumes import VOLUMES
 from pvefleet.facts.storage.zfs import SNAPSHOT_SIZES, ZFS
@@ -27,6 +28,7 @@ from pvefleet.features.guests.placement import volume_fit
 from pvefleet.features.guests.selector import parse
 from pvefleet.features.recovery.guest_restore import notes
 from pvefleet.features.snapshots.orphans import find_orphans
+from pvefleet.features.status.guard_checks import kept_data_findings
 from pvefleet.model.advice.deletion import Deletion
 from pvefleet.model.verdict import MET, unmet
 from tests.support.advice_rules.advice import Advice
@@ -42,6 +44,7 @@ MAY_SPELL_A_DELETION = {
     "features/snapshots/orphan_proof.py",
     "features/snapshots/orphans.py",
     "features/snapshots/volume_orphans.py",
+    "features/status/guard_checks.py",
     # These run the command in a step, behind the step's gate.
     "features/failover/prepare_disks.py",
     "features/recovery/guest_restore/trial_program.py",
@@ -135,6 +138,8 @@ def world_with_leftovers() -> World:
     }
     # The proofs concern all configurations, so this guest has nothing to do with the leftovers.
     world.vm(102, "pve03", "memory: 64\n")
+    world.vm(104, "pve03", "memory: 64\n", status="running")
+    world.pools.volume("pve02", "salvage-1794999700-vm-104-disk-0")
     return world
 
 
@@ -166,12 +171,17 @@ class Printer:
     sources: tuple[str, ...]
 
     def deletions_in(self, world: World) -> list[str]:
-        facts = world.guest_facts(REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES, LOCAL_VOLUMES)
+        facts = world.guest_facts(REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES, LOCAL_VOLUMES, DISK_AGES)
         return list(filter(is_deleting, self.commands(facts)))
 
 
 CONFIGS = ("guest-configs guest-configs-all", "pmxcfs")
 PRINTERS = {
+    "features/status/guard_checks.py": Printer(
+        lambda facts: [command for finding in kept_data_findings(facts) for command in finding.commands],
+        1,
+        (*CONFIGS, "guest-processes", "disk-ages"),
+    ),
     "features/snapshots/orphan_proof.py": Printer(
         orphan_commands, 9, (*CONFIGS, "replication-storages", "zfs-datasets volumes", "zfs-snapshots volumes")
     ),

@@ -136,11 +136,13 @@ def test_the_report_of_a_failover_has_each_guest_with_its_downtime_and_its_loss(
 def test_the_guard_waits_for_a_run_that_holds_the_lease(tmp_path):
     with Site(tmp_path, agent=True, guard=True).running() as site:
         site.add(Guest(100, "zfs", is_ha=True), HOME, (PARTNER,))
+        site.wait(60.0)
         site.die(HOME)
         leases = [site.stage.root / "nodes" / node / "pvefleet/lease" for node in site.model.nodes]
         for lease in leases:
             lease.parent.mkdir(parents=True, exist_ok=True)
             lease.write_text("20261118-120000-abcd\t1\tcolleague@desk\n")
+        site.written_at.update(dict.fromkeys(site.model.nodes, site.stage.now))
         site.come_back(HOME, 400.0)
 
         assert (site.faults, actions(site)) == ([], ["held", "blocked"])

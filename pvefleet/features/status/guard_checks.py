@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 
 from pvefleet.core.advice import Fix, native_step
 from pvefleet.core.finding import Finding
@@ -19,6 +20,7 @@ from pvefleet.facts.demand import if_polled
 from pvefleet.facts.pve.ha import HA_RECOVERIES
 from pvefleet.facts.storage.disk_ages import DISK_AGES
 from pvefleet.features.guests.rescue import ha_guests
+from pvefleet.features.guests.volume_users import volume_is_unreferenced
 from pvefleet.features.status.check_report import RecentEvent
 from pvefleet.features.status.health_check import HealthCheck
 from pvefleet.model.advice.advice_facts import with_advice_facts
@@ -26,7 +28,7 @@ from pvefleet.model.advice.deletion import Deletion
 from pvefleet.model.cluster import Cluster
 from pvefleet.model.guests.outages import ha_recoveries, overwritten_recoveries, vmid_of
 from pvefleet.model.replicas.jobs import effective_target
-from pvefleet.model.verdict import MET, unmet
+from pvefleet.model.verdict import MET, evaluate, unmet
 
 _DAY, _ALERT_SECONDS = 86400, 3600
 _SALVAGED = re.compile(r"/salvage-([0-9]+)-(vm|subvol)-([0-9]+)-[\w.-]+$")
@@ -59,11 +61,11 @@ def kept_data_findings(cluster: Cluster) -> Iterator[Finding]:
                 f"{node.name}/{vmid}",
                 f"{node.name} keeps unreplicated data of guest {vmid}{age}",
                 [f"{name}: {size(disks[name].used)}" for name in volumes],
-                fix=_read_and_delete(node.name, volumes, is_running=int(vmid) in cluster.running_vmids),
+                fix=_read_and_delete(with_advice_facts(cluster), node.name, int(vmid), volumes),
             )
 
 
-def _read_and_delete(node: str, datasets: Sequence[str], *, is_running: bool) -> Fix:
+def _read_and_delete(cluster: Cluster, node: str, vmid: int, datasets: Sequence[str]) -> Fix:
     if "-subvol-" in datasets[0]:
         read = native_step(
             f"Read the files under the mount point on {node}", f"zfs list {' '.join(datasets)}", node=node
@@ -72,9 +74,11 @@ def _read_and_delete(node: str, datasets: Sequence[str], *, is_running: bool) ->
         devices = " ".join(f"/dev/zvol/{name}" for name in datasets)
         read = native_step(f"To read them, mount a partition read-only on {node}", f"lsblk -f {devices}", node=node)
     command = "; ".join(f"zfs destroy -r {name}" for name in datasets)
-    proof = MET if is_running else unmet("the guest is not known to run on other disks")
+    proofs = [evaluate(partial(volume_is_unreferenced, node=node, volume=name), cluster) for name in datasets]
+    proofs.append(MET if vmid in cluster.running_vmids else unmet("the guest is not known to run on other disks"))
+    proof = next((verdict for verdict in proofs if not verdict.met), MET)
     delete = Deletion(node, command, "zfs list | grep salvage-", proof).step(f"delete them on {node}")
-    return read, replace(delete, condition="When their data is no longer needed") if is_running else delete
+    return read, replace(delete, condition="When their data is no longer needed") if proof.met else delete
 
 
 def _overwritten_findings(cluster: Cluster) -> Iterator[Finding]:
