@@ -80,7 +80,7 @@ def _failed_start_finding(cluster: Cluster, node: str, start: FailedStart) -> Fi
     # A healthy cluster.status does not pay for this import.
     from pvefleet.features.guests.boot_mounts import manual_mounts
     from pvefleet.features.guests.placement.fit import joined_obstacle
-    from pvefleet.features.guests.placement.prerequisites import dropped_need, returned_need, start_obstacles
+    from pvefleet.features.guests.placement.prerequisites import dropped_volume, returned_need, start_obstacles
 
     kind, noun = (ObjectKind.VM, "VM") if start.type == "qemu" else (ObjectKind.CONTAINER, "CT")
     error = start.reason or start.errors[-1]
@@ -99,8 +99,8 @@ def _failed_start_finding(cluster: Cluster, node: str, start: FailedStart) -> Fi
             outlook = f"the next boot will bring the fault back, because {mounts} is not in /etc/fstab"
         evidence.insert(0, f"the cause has ended: {need} is available now, but {outlook}")
         return ONBOOT_START_FAILED.finding(str(start.vmid), message, evidence)
-    elif guest and (need := dropped_need(guest, error)):
-        evidence.insert(0, f"the cause has ended: the configuration no longer uses {need}")
+    elif guest and (volume := dropped_volume(guest, error)):
+        evidence.insert(0, f"the cause has ended: the configuration no longer uses {volume}")
         return ONBOOT_START_FAILED.finding(str(start.vmid), message, evidence)
     failed_at = _failed_start_times(cluster, node, start.vmid)
     # Only its debug log shows why a container does not start.

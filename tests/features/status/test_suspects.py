@@ -61,6 +61,18 @@ def fail_start(world: World, *vmids: int, log: list[str], status: str, kind: str
     world["pve02"].overrides["guest-task-logs"] = (0, index, "")
 
 
+def test_a_start_that_failed_for_a_volume_that_the_guest_no_longer_has_is_only_repeated() -> None:
+    world = World()
+    world.vm(100, "pve02", "onboot: 1\n")
+    error = "volume 'local:100/vm-100-disk-0.raw' does not exist"
+    fail_start(world, 100, log=[error], status=error, times=1)
+
+    text, last = screen(world)
+
+    assert "the cause has ended: the configuration no longer uses local:100/vm-100-disk-0.raw" in text
+    assert last == "next: fab guest.start 100"
+
+
 def fail_daemons(world: World, *units: str) -> None:
     for unit in units:
         world["pve02"].units[unit] = "failed"

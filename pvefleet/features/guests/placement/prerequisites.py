@@ -65,12 +65,15 @@ def returned_need(cluster: Cluster, guest: Guest, error: str) -> str:
     return f"{absent[1]} {absent[2]}" if absent[2] in present else ""
 
 
-def dropped_need(guest: Guest, error: str) -> str:
-    """Return the volume, storage or bridge whose absence *error* reports, if the guest no longer uses it."""
-    if (absent := _ABSENT.search(error)) is None or guest.conf is None:
+def dropped_volume(guest: Guest, error: str) -> str:
+    """Return the volume whose absence *error* reports, if the guest no longer uses it.
+
+    A bridge or a storage can be needed without being named, for example below an SDN network.
+    """
+    if (absent := _ABSENT.search(error)) is None or absent[1] != "volume" or guest.conf is None:
         return ""
-    name = re.compile(rf"(?<![\w-]){re.escape(absent[2])}(?![\w-])")
-    return "" if any(name.search(value) for _, value in guest.conf.options) else f"{absent[1]} {absent[2]}"
+    name = re.compile(rf"{re.escape(absent[2])}(?![\w.-])")
+    return "" if any(name.search(value) for _, value in guest.conf.options) else absent[2]
 
 
 def migration_obstacles(
