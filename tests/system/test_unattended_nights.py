@@ -1,4 +1,4 @@
-"""A node fails, HA recovers its writing guests, and the node returns. Nobody runs a command until the morning."""
+"""A node fails, HA recovers its writing guests, and the node returns. The operator returns in the morning."""
 
 from __future__ import annotations
 

@@ -181,7 +181,7 @@ def find_departure(logs: Sequence[Sequence[Event]], nodeid: int, outage: Outage)
 
 
 def find_early_departure(logs: Sequence[Sequence[Event]], nodeid: int, outage: Outage) -> Event | None:
-    """Return the message with which the peers lost the node for good, if the node kept running for minutes."""
+    """Return the message with which the peers permanently lost the node, if it kept running for minutes."""
     since = max(last_joined(logs, nodeid, before=outage.until) or 0.0, outage.started)
     failures = (event for log in logs for event in log if _lists(_FAILED, event, nodeid))
     early = (event for event in failures if since < event.when < (outage.last_entry or 0.0) - _FENCE_SECONDS)
