@@ -131,7 +131,9 @@ def _fate(cluster: Cluster, vmid: int, node: str, moved_at: float) -> tuple[Data
     earlier = [found.at for found in _moves(cluster, vmid) if found.at < moved_at and _is(cluster, found.source, node)]
     if kept := tuple(name for name, time in renamed.items() if time >= max(earlier, default=0)):
         return DataFate.KEPT, kept
-    return DataFate.REMOVED if cluster.replication.jobs_of(vmid) else DataFate.UNKNOWN, ()
+    # Only a newer disk shows that the pool was listed. It may not be imported.
+    is_replaced = any(_is_disk(name, vmid, False) for name in ages)
+    return DataFate.REMOVED if is_replaced and cluster.replication.jobs_of(vmid) else DataFate.UNKNOWN, ()
 
 
 def _has_run_there_again(cluster: Cluster, vmid: int, node: str, moved_at: float) -> bool:

@@ -49,6 +49,11 @@ def overwritten(world):
     replicate(world, DISK, AFTER, "pve01", "pve02")
 
 
+def not_imported(world):
+    salvaged(world)
+    world.pools.unavailable["pve02", "rpool"] = ""
+
+
 def unread(world):
     overwritten(world)
     world.override("disk-ages", (124, "", ""))
@@ -61,6 +66,7 @@ def unread(world):
         (salvaged, DataFate.KEPT, 300),
         (deleted, DataFate.REMOVED, None),
         (overwritten, DataFate.OVERWRITTEN, None),
+        (not_imported, DataFate.UNKNOWN, None),
         (unread, DataFate.UNKNOWN, None),
     ],
 )
